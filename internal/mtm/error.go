@@ -58,6 +58,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // The SQLSTATEs that mtm gives of its own accord (PostgreSQL manual, appendix A).
 const (
 	CodeSuccess         = "00000" // successful_completion: of a notice
+	CodeWarning         = "01000" // warning
 	CodeSerialization   = "40001" // serialization_failure: certainly not committed, repeat it
 	CodeConnectionLost  = "08006" // connection_failure: between mtmd and its PostgreSQL
 	CodeOutcomeUnknown  = "08007" // transaction_resolution_unknown

@@ -103,7 +103,7 @@ func (d *driver) admit(ctx context.Context, c session.Admit) (leased bool, err e
 	return leased, err
 }
 
-var errLags = &mtm.Error{Code: "01000", Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
+var errLags = &mtm.Error{Code: mtm.CodeWarning, Msg: "this node has not finished the latest commits of other nodes, so they may be missing"}
 
 // catchUp waits until all commits that other nodes have reported to their clients are visible on this node. An operator's session, or a request that
 // reads no table (c.Optional), waits only for briefWait, and then continues with a warning.

@@ -108,7 +108,7 @@ END $$;
 --
 -- Any role can do the same, but then has no request in the mailbox. The gateway keeps both kinds of message from the client.
 CREATE OR REPLACE FUNCTION mtm.request(receiver int, kind text, argument jsonb) RETURNS json
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = notice AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     mailbox CONSTANT text := mtm.own_mailbox();
     id CONSTANT text := gen_random_uuid(); -- random() would disturb the client's setseed()

@@ -33,6 +33,9 @@ BEGIN
         ('!mtm_unlogged_drop', $w$sql_drop WHEN TAG IN ('ALTER TABLE')$w$, 'on_statement_end'), ('!mtm_unlogged_end', 'ddl_command_end', 'on_statement_end'),
         ('!mtm_a_watch', $w$ddl_command_start WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
         ('~mtm_z_watch', $w$ddl_command_end WHEN TAG IN ('CREATE INDEX')$w$, 'on_index_build'),
+        ('~mtm_y_stand_in', $w$ddl_command_start WHEN TAG IN ('CREATE INDEX', 'DROP INDEX')$w$, 'on_stand_in'),
+        ('!mtm_0_stand_in_drop', $w$sql_drop WHEN TAG IN ('DROP INDEX')$w$, 'on_stand_in'),
+        ('!mtm_0_stand_in_end', $w$ddl_command_end WHEN TAG IN ('CREATE INDEX')$w$, 'on_stand_in'),
         ('~mtm_z_path', 'ddl_command_end', 'switch_search_path')) v (name, event, function)
         WHERE name NOT IN (SELECT evtname FROM pg_event_trigger)
     LOOP

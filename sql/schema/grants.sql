@@ -9,7 +9,7 @@ DECLARE
         drawn_among, finish_prepared, fire_deferred, given, guard, index_settings, is_block, is_hidden_index, is_noted, is_own, is_pivot, keep_guard, large_object_writer, last_gid,
         lift_bounds, list_events, list_locks, list_sessions, make_table_local, names_after, next_rows, nodes, note_roles, note_set_back,
         object_key, outcome, own_objects, own_value, pending_gids, planner_settings, planner_statistics, prepare_audit, publish_index, range_end, read_locks, recovery, refuse_change,
-        reserve_numbers, resolution, run_at_bind, run_step, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
+        replace_stand_in, reserve_numbers, resolution, run_at_bind, run_step, schema_members, send_large_objects, sequence_mode, session_schemas, setval, setval_done, setval_target, sparse_catalogs,
         state, status, swap_guard, tell_gateway, tell_roles, tell_row, text_encoding, text_of, try_locks, untrack, user_objects, user_settings, works_for_mtm,
         clients_elsewhere, close_cursors, end_elsewhere, forget_origin_position, ping_foreign_servers,
         exact_text, exact_tsquery, exact_xml, has_lossy, is_lossy, quote_part, respelled, unprinted,

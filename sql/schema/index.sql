@@ -31,7 +31,8 @@ CREATE OR REPLACE FUNCTION mtm.is_loose_index(index oid) RETURNS boolean LANGUAG
 $$;
 
 -- The table of a statement that can be concurrent; NULL if it is to run without CONCURRENTLY, which also raises PostgreSQL's own errors.
--- target is the table of CREATE or the index of DROP; written is the name of CREATE, or ''. A user's event trigger must see the statement itself.
+-- target is the table of CREATE or the index of DROP; written is the name of CREATE, or ''. The field "triggers" says whether users' event
+-- triggers fire for the statement (standin.sql), or always: also for the hidden index, where their writes would stay on one node.
 CREATE OR REPLACE FUNCTION mtm.concurrent_table(tag text, target regclass, written text) RETURNS json
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
 DECLARE
@@ -43,15 +44,14 @@ BEGIN
     ELSIF written <> '' AND EXISTS (SELECT FROM pg_class WHERE relnamespace = schema AND relname = (parse_ident(written))[1]::name) THEN
         RETURN NULL;
     END IF;
-    IF NOT mtm.may_index(rel) OR current_setting('event_triggers', true) = 'off' OR EXISTS (SELECT FROM pg_event_trigger
-        WHERE evtname !~ '^[!~]mtm_' AND CASE evtenabled
-            WHEN 'O' THEN coalesce(tag = ANY (evttags), true) AND (evtevent ~ '^ddl_command_' OR evtevent = 'sql_drop' AND tag = 'DROP INDEX')
-            WHEN 'D' THEN false
-            -- It would also fire for the hidden index, and what it writes then would stay on one node.
-            ELSE evtevent ~ '^(ddl_command_|sql_drop)' AND coalesce(evttags && '{CREATE INDEX,ALTER INDEX,DROP INDEX}', true) END) THEN
+    IF NOT mtm.may_index(rel) OR current_setting('event_triggers', true) = 'off' THEN
         RETURN NULL;
     END IF;
-    RETURN json_build_object('schema', schema::regnamespace, 'table', rel::regclass);
+    RETURN (SELECT json_build_object('schema', schema::regnamespace, 'table', rel::regclass, 'target', target::oid::int8, 'triggers', CASE
+            WHEN bool_or(evtenabled IN ('A', 'R') AND coalesce(evttags && '{CREATE INDEX,ALTER INDEX,DROP INDEX}', true)) THEN 'always'
+            WHEN bool_or(evtenabled = 'O' AND coalesce(tag = ANY (evttags), true) AND (evtevent <> 'sql_drop' OR tag = 'DROP INDEX'))
+                AND current_setting('session_replication_role') <> 'replica' THEN 'fire' END)
+        FROM pg_event_trigger WHERE evtname !~ '^[!~]mtm_' AND evtevent IN ('ddl_command_start', 'ddl_command_end', 'sql_drop'));
 END $$;
 
 -- The settings of this session for a build, beside mtm.ddl_settings. No node builds in the client's session, so the server's limit must go too.
@@ -141,6 +141,21 @@ BEGIN
     END LOOP;
 END $$;
 
+-- The argument of mtm.switch_index. place is from mtm.concurrent_table.
+CREATE OR REPLACE FUNCTION mtm.index_change(place jsonb, verb text, old text, new text) RETURNS jsonb LANGUAGE sql IMMUTABLE
+RETURN jsonb_build_object('verb', verb, 'from', old, 'to', new, 'schema', (parse_ident(place ->> 'schema'))[1], 'table', place ->> 'table');
+
+-- Other DDL on a table comes before the publishing of its index, or after it, on all nodes. No writer waits for this lock.
+CREATE OR REPLACE FUNCTION mtm.lock_for_index(rel regclass) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as all DDL does
+    IF (SELECT relkind FROM pg_class WHERE oid = rel) = 'r' THEN
+        EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', rel);
+        PERFORM set_config('mtm.ddl_writes', mtm.write_counts()::text, true) -- that lock is no write
+        WHERE current_setting('mtm.ddl_replay', true) = 'on' OR current_setting('mtm.ddl_writes', true) <> '';
+    END IF;
+END $$;
+
 -- This node's part of the replicated transaction: renames an index, and makes it valid or hidden. change is the report's field "index".
 -- false: the index is not here as it must be, and nothing was changed; the statement is then replayed instead. No lock that it takes blocks a writer.
 CREATE OR REPLACE FUNCTION mtm.switch_index(change jsonb) RETURNS boolean
@@ -154,11 +169,7 @@ BEGIN
     IF rel IS DISTINCT FROM to_regclass(change ->> 'table') OR rel IS NULL THEN
         RETURN false;
     END IF;
-    LOCK TABLE pg_default_acl IN ROW EXCLUSIVE MODE; -- as all DDL does
-    IF (SELECT relkind FROM pg_class WHERE oid = rel) = 'r' THEN -- other DDL on the table comes before this or after it on all nodes
-        EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', rel);
-        PERFORM set_config('mtm.ddl_writes', mtm.write_counts()::text, true) WHERE current_setting('mtm.ddl_replay', true) = 'on'; -- that lock is no write
-    END IF;
+    PERFORM mtm.lock_for_index(rel);
     EXECUTE format('ALTER INDEX %s RENAME TO %I', old, change ->> 'to'); -- its lock keeps out a DROP INDEX CONCURRENTLY
     UPDATE pg_index SET indisvalid = NOT hides, indisclustered = false
     WHERE indexrelid = to_regclass(new) AND indrelid = rel AND CASE WHEN hides THEN mtm.is_loose_index(indexrelid) ELSE indisready AND indislive END;
@@ -229,22 +240,21 @@ DECLARE
     touched jsonb := '[]';
     stale boolean := false;
 BEGIN
-    IF place IS NULL OR (mtm.state()).announcer IS DISTINCT FROM 'gateway' OR NOT mtm.is_hidden_index('_mtm_ready_' || id) THEN
+    IF place IS NULL OR place ->> 'triggers' IS NOT NULL OR (mtm.state()).announcer IS DISTINCT FROM 'gateway' OR NOT mtm.is_hidden_index('_mtm_ready_' || id) THEN
         RETURN false;
     ELSIF tag = 'DROP INDEX' THEN
-        change := jsonb_build_object('verb', 'dropped', 'from', (SELECT relname FROM pg_class WHERE oid = target), 'to', '_mtm_stale_' || id);
+        change := mtm.index_change(place, 'dropped', (SELECT relname FROM pg_class WHERE oid = target), '_mtm_stale_' || id);
     ELSIF ready IS NOT NULL THEN
         stale := mtm.index_text_is_stale(ready);
         IF stale AND NOT mtm.may_name_all_of(ready) THEN
             RETURN false;
         END IF;
-        change := jsonb_build_object('verb', 'created', 'from', '_mtm_ready_' || id,
-            'to', CASE written WHEN '' THEN mtm.default_index_name(ready) ELSE (parse_ident(written))[1]::name END);
+        change := mtm.index_change(place, 'created', '_mtm_ready_' || id,
+            CASE written WHEN '' THEN mtm.default_index_name(ready) ELSE (parse_ident(written))[1]::name END);
         touched := jsonb_build_array(jsonb_build_object('class', 'pg_class'::regclass::oid, 'object', ready::oid, 'type', 'index'));
     ELSE
         RETURN false;
     END IF;
-    change := change || jsonb_build_object('schema', (parse_ident(place ->> 'schema'))[1], 'table', place ->> 'table');
     PERFORM mtm.mark('enter');
     IF NOT mtm.switch_index(change) THEN
         PERFORM mtm.mark('leave');

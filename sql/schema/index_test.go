@@ -6,21 +6,22 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAnIndexIsNotConcurrentIfAUsersEventTriggerWouldFire(t *testing.T) {
-	ctx, conn := testContext(t), newNode(t, 2)
-	concurrent := func() (is bool) {
-		require.NoError(t, conn.QueryRow(ctx, `SELECT mtm.concurrent_table('CREATE INDEX', 'items', 'items_v') IS NOT NULL`).Scan(&is))
-		return is
+func TestWhichEventTriggersConcernAConcurrentIndex(t *testing.T) {
+	conn := newNode(t, 2)
+	triggers := func() string {
+		return query(t, conn, `SELECT coalesce(mtm.concurrent_table('CREATE INDEX', 'items', 'items_v') ->> 'triggers', 'none')`)[0]
 	}
 	mustExec(t, conn, `CREATE TABLE items (v int); CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
 		CREATE EVENT TRIGGER renames ON ddl_command_end WHEN TAG IN ('ALTER INDEX') EXECUTE FUNCTION audit()`)
-	require.True(t, concurrent())
+	require.Equal(t, "none", triggers())
 	mustExec(t, conn, `ALTER EVENT TRIGGER renames ENABLE ALWAYS`)
-	require.False(t, concurrent(), "it would see the hidden index renamed")
+	require.Equal(t, "always", triggers(), "it would see the hidden index renamed")
 	mustExec(t, conn, `ALTER EVENT TRIGGER renames DISABLE`)
-	require.True(t, concurrent())
+	require.Equal(t, "none", triggers())
 	mustExec(t, conn, `CREATE EVENT TRIGGER everything ON ddl_command_start EXECUTE FUNCTION audit()`)
-	require.False(t, concurrent())
+	require.Equal(t, "fire", triggers())
+	mustExec(t, conn, `SET session_replication_role = replica`)
+	require.Equal(t, "none", triggers())
 }
 
 func TestLikeDoesNotCopyAHiddenIndex(t *testing.T) {

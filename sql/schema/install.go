@@ -145,6 +145,8 @@ var (
 	virtualSQL string
 	//go:embed index.sql
 	indexSQL string
+	//go:embed standin.sql
+	standInSQL string
 	//go:embed setup.sql
 	setupSQL string
 	//go:embed uninstall.sql
@@ -158,7 +160,7 @@ var functionsSQL = []string{
 	heads070SQL, headsSQL, dealsSQL, setBackSQL, setvalSQL, masksSQL,
 	strings.Replace(monotonicSQL, ":links", seqcolumn.Links, 1), repackSQL, blocksSQL, localSQL, settingsSQL, databasesSQL, drawnSQL, untoldSQL,
 	sequencesDDLSQL, withGlobals.Replace(rolesSQL), clausesSQL, describeSQL, snapshotSQL, exactSQL, deriveSQL, replayValuesSQL, tuningSQL, nestedLocksSQL, ddlSQL, replaySQL, replayCheckSQL, applySQL, runnersSQL, proceduresSQL, copiesSQL, rightsSQL, readingSQL, rowLocksSQL, virtualSQL, preparedSQL, readOnlySQL, journalSQL,
-	eventsSQL, indexSQL, bypassSQL, directSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, previousSQL, unloggedSQL, namesSQL, strings.Replace(protectSQL, ":item", pgname.ItemSQL, 1), grantsSQL, planningSQL, eventTriggersSQL,
+	eventsSQL, indexSQL, standInSQL, bypassSQL, directSQL, lightSQL, largeObjectsSQL, withGlobals.Replace(driftSQL), oidsSQL, withGlobals.Replace(dumpsSQL), subscriptionsSQL, previousSQL, unloggedSQL, namesSQL, strings.Replace(protectSQL, ":item", pgname.ItemSQL, 1), grantsSQL, planningSQL, eventTriggersSQL,
 }
 
 // functionsDigest tells one functionsSQL from another.

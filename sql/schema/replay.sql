@@ -464,9 +464,9 @@ BEGIN
     SELECT string_agg(DISTINCT d.refobjid::text, ' ') INTO uses FROM jsonb_to_recordset(touched) x (class oid, object oid), -- see names.sql
         LATERAL (SELECT x.class, x.object UNION ALL SELECT classid, objid FROM pg_depend WHERE (refclassid, refobjid) = (x.class, x.object) AND deptype <> 'n') part,
         LATERAL (SELECT refobjid FROM pg_depend WHERE (classid, objid) = (part.class, part.object) AND deptype = 'n' OFFSET 0) d;
-    done := mtm.say('mtm.report', jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
+    done := mtm.say('mtm.report', (coalesce(jsonb_path_query_first(touched, '$[*] ? (exists (@.index))'), '{}') || jsonb_build_object('v', 1, 'major', current_setting('server_version_num')::int / 10000, 'tag', tag,
         'effects', mtm.listed('mtm.ddl_effects'), 'parts', described.parts, 'instead', mtm.instead_of_text(touched, tag), 'emptied', emptied,
         'gathered', jsonb_path_query_array(touched, '$[*].gathered'),
         'made', described.made, 'configured', configured, 'uses', uses, 'runs_code', mtm.has_clause('code') AND mtm.runs_code(tag),
-        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') AND NOT mtm.has_clause('keys') THEN mtm.validated_checks(mtm.family(altered), domains, since) END)::text);
+        'validated', CASE WHEN tag IN ('ALTER TABLE', 'ALTER DOMAIN') AND NOT mtm.has_clause('keys') THEN mtm.validated_checks(mtm.family(altered), domains, since) END))::text);
 END $$;

@@ -61,6 +61,15 @@ CREATE OR REPLACE FUNCTION mtm.listed(name text) RETURNS jsonb LANGUAGE sql STAB
     SELECT ('[' || substr(coalesce(current_setting(name, true), ''), 2) || ']')::jsonb
 $$;
 
+-- An entry of mtm.ddl_touched that is no object.
+CREATE OR REPLACE FUNCTION mtm.note_entry(name text, value jsonb) RETURNS text LANGUAGE sql VOLATILE AS $$
+    SELECT mtm.append_setting('mtm.ddl_touched', ',' || jsonb_build_object(name, value)::text)
+$$;
+
+CREATE OR REPLACE FUNCTION mtm.entry(name text) RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT jsonb_path_query_first(mtm.listed('mtm.ddl_touched'), ('$[*].' || name)::jsonpath)
+$$;
+
 -- The caller's values of the settings that planning.sql fixes. Code that may read them gets these on the other nodes.
 CREATE OR REPLACE FUNCTION mtm.planner_settings() RETURNS jsonb LANGUAGE sql STABLE
 RETURN jsonb_build_object('jit', current_setting('jit'), 'plan_cache_mode', current_setting('plan_cache_mode'),

@@ -124,7 +124,7 @@ func setCounts(c plan.Conn, wanted counts, zero []mtm.AdvisoryLock) (counts, *mt
 
 func warnTaken(lock mtm.AdvisoryLock) *mtm.Error {
 	return &mtm.Error{
-		Code: "01000", Msg: mtm.LockKey{Advisory: lock.AdvisoryKey}.String() + " was released, because the cluster has not granted it",
+		Code: mtm.CodeWarning, Msg: mtm.LockKey{Advisory: lock.AdvisoryKey}.String() + " was released, because the cluster has not granted it",
 		Hint: "Take session-level advisory locks in a query of their own.",
 	}
 }

@@ -78,9 +78,9 @@ var (
 )
 
 // Begin returns the query that writes the DDL statement text into the transaction's replicated changes, so that the other nodes replay it. It is for
-// statements about an index that the gateway runs itself, in place of the client's.
-func Begin(s *plan.State, text string) plan.Step {
-	return message.With(text, sqltoken.RunsCode.String(), strconv.Itoa(s.SetCount))
+// statements about an index that the gateway runs itself, in place of the client's. clauses are further words for mtm.has_clause.
+func Begin(s *plan.State, text string, clauses ...string) plan.Step {
+	return message.With(text, strings.Join(append(clauses, sqltoken.RunsCode.String()), " "), strconv.Itoa(s.SetCount))
 }
 
 // noteScope records in s what a DDL statement changed: only temporary objects, nothing, or permanent objects. In the last case the transaction must

@@ -25,6 +25,8 @@ type indexJob struct {
 	api.HiddenIndex
 	StatementTimeout time.Duration `json:"statement_timeout"`
 	IdleTimeout      time.Duration `json:"idle_session_timeout"`
+	Target           uint32        `json:"target"` // the OID of the table to index, or of the index to drop
+	Triggers         triggers      `json:"triggers"`
 
 	text  string // the client's statement without CONCURRENTLY, in the client's encoding
 	index statement.Index
@@ -32,7 +34,7 @@ type indexJob struct {
 
 const (
 	// indexPlan returns no row if a CREATE INDEX or DROP INDEX cannot run concurrently on all nodes, for example because the role does not own the
-	// table or a user's event trigger would fire. Otherwise it returns the table and the session's role, settings and timeouts, as JSON in hex. $1 is
+	// table. Otherwise it returns the table and the session's role, settings and timeouts, as JSON in hex. $1 is
 	// the command tag, $2 the table to index or the index to drop, $3 the new index's name, $4 the statement's text, and $5 that text with
 	// the names of the session's custom settings.
 	indexPlan = `SELECT pg_catalog.encode(pg_catalog.convert_to((place::pg_catalog.jsonb OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
@@ -100,6 +102,10 @@ func (f Feature) Statement(p *plan.Plan) {
 		if e := plan.Decode(answer, job); e != nil {
 			return e
 		}
+		if job.Triggers == triggersAlways {
+			c.Warn(warnAlways)
+			return plan.ErrDeclined
+		}
 		var id [8]byte
 		_, _ = rand.Read(id[:]) // crypto/rand.Read cannot fail
 		if job.ID, job.PID = hex.EncodeToString(id[:]), f.PID; index.Drop {
@@ -129,6 +135,8 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 		discarding, cancel := context.WithTimeout(ctx, discardWait)
 		defer cancel()
 		f.Drop(discarding, job.HiddenIndex)
+	} else if job.Triggers == triggersFire {
+		f.awaitDrop(ctx, c, job) // the index that they have seen
 	}
 	return e
 }
@@ -138,9 +146,13 @@ func (f Feature) create(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Er
 func (f Feature) drop(ctx context.Context, c plan.Conn, job *indexJob) *mtm.Error {
 	e := job.publish(c)
 	if e == nil {
-		_ = job.await(ctx, c, func(ctx context.Context) *mtm.Error { f.Drop(ctx, job.HiddenIndex); return nil })
+		f.awaitDrop(ctx, c, job)
 	}
 	return e
+}
+
+func (f Feature) awaitDrop(ctx context.Context, c plan.Conn, job *indexJob) {
+	_ = job.await(ctx, c, func(ctx context.Context) *mtm.Error { f.Drop(ctx, job.HiddenIndex); return nil })
 }
 
 // await runs work, which waits for the nodes, as if the session ran a statement: statement_timeout applies, and idle_session_timeout does not.
@@ -172,6 +184,18 @@ func (j *indexJob) publish(c plan.Conn) (e *mtm.Error) {
 }
 
 func (j *indexJob) tryPublish(c plan.Conn, request plan.Request) *mtm.Error {
+	run := j.switchIndex
+	if j.Triggers == triggersFire {
+		run = j.runOnStandIn
+	}
+	if e := run(c); e != nil {
+		c.Rollback()
+		return e
+	}
+	return c.Commit(request)
+}
+
+func (j *indexJob) switchIndex(c plan.Conn) *mtm.Error {
 	state := c.State()
 	published, e := c.Ask(state.BeginStep(), ddl.Begin(&state, j.text), plan.Once(indexPublish, j.arguments(j.ID)...))
 	if e == nil && published != "t" {
@@ -180,9 +204,5 @@ func (j *indexJob) tryPublish(c plan.Conn, request plan.Request) *mtm.Error {
 	if e == nil {
 		_, e = c.Ask(ddl.End)
 	}
-	if e != nil {
-		c.Rollback()
-		return e
-	}
-	return c.Commit(request)
+	return e
 }
