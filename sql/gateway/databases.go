@@ -133,15 +133,15 @@ func (f *features) stoppedRestore() *mtm.Error {
 }
 
 var errCreateHere = &mtm.Error{
-	Code: mtm.CodeNotSupported, Msg: "a replicated database cannot be created, dropped or renamed from one that is not replicated",
-	Hint: "Connect to a replicated database. mtmctl databases lists them.",
+	Code: mtm.CodeNotSupported, Msg: "a replicated database cannot be created, dropped or renamed in this way from one that is not replicated",
+	Hint: "Send the statement by itself, outside a transaction block and by the simple query protocol, or connect to a replicated database.",
 }
 
 // protected describes the replicated databases, which a session of an unreplicated database must not drop, rename or close to connections
 // (ALLOW_CONNECTIONS false).
 func (s *Server) protected(ctx context.Context) relay.Protected {
 	p := relay.Protected{Home: s.conf.Database, InCluster: func() bool { return !s.conf.Founder.Clusterless() }}
-	p.Restore = s.conf.Databases.Run
+	p.Concerns, p.Run = s.conf.Databases.Concerns, s.conf.Databases.Run
 	p.Others = func(text string) ([]string, *mtm.Error) {
 		if !s.conf.Databases.Concerns() {
 			return nil, nil

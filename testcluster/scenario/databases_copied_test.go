@@ -36,6 +36,27 @@ func templateHasObjects(t *testing.T, c *testcluster.Cluster) {
 	awaitDatabases(t, c, "")
 }
 
+// createdFromTemplate does what createdb and dropdb do if they connect to template1.
+func createdFromTemplate(t *testing.T, c *testcluster.Cluster) {
+	for _, objects := range []string{"CREATE EXTENSION citext", "DROP EXTENSION citext"} {
+		inTemplate(t, c, objects)
+		dev := connectAs(t, c.In("template1").Node(1), "dev", nil, nil)
+		execAll(t, dev, "create database first connection limit 77", "ALTER DATABASE first RENAME TO suite")
+		require.Equal(t, "42P04", stateOf(t, dev, "CREATE DATABASE suite"))
+		require.Equal(t, "42704", stateOf(t, dev, "CREATE DATABASE other TABLESPACE missing"))
+		require.Equal(t, mtm.CodeNotSupported, stateOf(t, dev, "SELECT 1; DROP DATABASE suite"))
+		for _, n := range c.In("suite").Nodes() {
+			visit(t, n, func(db *pgx.Conn) {
+				require.Equal(t, objects[0] == 'C', one[bool](t, db, "SELECT to_regtype('citext') IS NOT NULL"))
+				require.Equal(t, "dev 77", one[string](t, db, "SELECT datdba::regrole || ' ' || datconnlimit FROM pg_database WHERE datname = 'suite'"))
+			})
+		}
+		execSQL(t, dev, "DROP DATABASE suite")
+		require.NoError(t, dev.Close(t.Context()))
+		awaitDatabases(t, c, "")
+	}
+}
+
 func additionNeedsRoles(t *testing.T, c *testcluster.Cluster) {
 	inTemplate(t, c, "CREATE DATABASE moved TEMPLATE template0")
 	inTemplate(t, c, "CREATE ROLE mover; GRANT CREATE ON DATABASE moved TO mover")

@@ -36,6 +36,7 @@ func TestEveryDatabase(t *testing.T) {
 		{"created, copied, renamed and dropped", databaseLives},
 		{"refusals", databaseRefusals},
 		{"template1 has objects", templateHasObjects},
+		{"from a session in template1", createdFromTemplate},
 		{"a dry run finds missing roles", additionNeedsRoles},
 		{"properties", databaseProperties},
 		{"an owner's settings", ownersSettingsSpareMtmd},
@@ -189,7 +190,7 @@ func databaseRefusals(t *testing.T, c *testcluster.Cluster) {
 	for _, change := range []string{"quiet SET work_mem = 999", "quiet RESET ALL", "quiet RENAME TO y", "quiet OWNER TO dev", "postgres CONNECTION LIMIT 77"} {
 		requireState(t, c, db, mtm.CodeNotSupported, "SELECT run('ALTER DATABASE "+change+"')")
 	}
-	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.In("only_on_three").Node(3).Connect(), "DROP DATABASE quiet"))
+	require.Equal(t, mtm.CodeNotSupported, stateOf(t, c.In("only_on_three").Node(3).Connect(), "SELECT 1; DROP DATABASE quiet"))
 	execAll(t, c.Node(3).Connect(), `GRANT CREATE ON DATABASE Only_On_Three, "quiet"TO guest`, "REVOKE ALL ON DATABASE only_on_three FROM guest",
 		"ALTER ROLE guest IN DATABASE only_on_three SET geqo = off")
 	requireOnAll(t, c, "true", "SELECT has_database_privilege('guest', 'quiet', 'CREATE')::text")

@@ -96,7 +96,7 @@ func (r *Registry) Add(ctx context.Context, a admin.Addition) (found admin.Added
 		if found.Empty, err = r.checkAddition(ctx, conn, s.Name); err != nil || a.DryRun {
 			return err
 		}
-		err = r.send(ctx, conn, schema.DatabaseOrder{Verb: schema.AddDatabase, ID: newID(), Name: s.Name, Force: true})
+		err = r.send(ctx, conn, schema.DatabaseOrder{Verb: schema.AddDatabase, ID: newID(), Name: s.Name, Force: true}, nil)
 		if err == nil {
 			r.cfg.Log.Info("a database is replicated from now on", "database", s.Name)
 		}
@@ -179,7 +179,10 @@ func (a *arrangement) add(ctx context.Context) error {
 
 func (a *arrangement) copy(ctx context.Context) error {
 	o := a.order
-	if err := a.checkReplaceable(ctx, a.conn, o.Name); err != nil && !a.insists {
+	if a.insists {
+		return a.errAway()
+	}
+	if err := a.checkReplaceable(ctx, a.conn, o.Name); err != nil {
 		return err
 	}
 	if err := hidden.Drop(ctx, a.conn, hidden.Database(hidden.New, o.ID)); err != nil {
@@ -200,11 +203,15 @@ func (a *arrangement) copy(ctx context.Context) error {
 // fill makes the order's hidden database a copy of the one that has this name on the origin.
 func (a *arrangement) fill(ctx context.Context, name string) error {
 	if a.insists {
-		return fmt.Errorf("database %q was added while this node was away: give the node a fresh copy with mtmctl reinit", a.order.Name)
+		return a.errAway()
 	}
 	source := *a.order
 	source.Name = name
 	return a.cfg.Fill(ctx, source)
+}
+
+func (a *arrangement) errAway() error {
+	return fmt.Errorf("database %q was added while this node was away: give the node a fresh copy with mtmctl reinit", a.order.Name)
 }
 
 // checkReplaceable fails if this node has a database of that name that is not empty.

@@ -38,6 +38,8 @@ type arrangement struct {
 	origin  bool      // the order is not sent yet
 	insists bool      // it may be committed already, and the node serves no client
 	hold    closure
+	// inTemplate runs a statement in the client's session, if that is in the order's template. Else it is nil.
+	inTemplate func(sql string) error
 
 	generation uint64 // in which the origin must send the order, or settings.AnyGeneration
 }
@@ -255,7 +257,7 @@ func (a *arrangement) create(ctx context.Context, template string) error {
 		if o.TemplateID != 0 {
 			return schema.AdoptClone(ctx, conn)
 		}
-		if err := a.compare(ctx, conn); err != nil {
+		if err := a.inspect(ctx, conn); err != nil {
 			return err
 		}
 		return schema.InstallBeside(ctx, conn, a.conn)
@@ -283,31 +285,40 @@ func (a *arrangement) leaveModel(ctx context.Context, name string) error {
 
 // createAs runs CREATE DATABASE with the order's role and options.
 func (a *arrangement) createAs(ctx context.Context, name, template string) error {
+	sql := "CREATE DATABASE " + ident(name) + " TEMPLATE " + ident(template) + " " + a.order.Options
+	if a.inTemplate != nil && template == a.order.Template {
+		return a.inTemplate(sql)
+	}
 	return a.asClient(ctx, func() error { // one statement: the options are the client's text
-		return a.conn.PgConn().ExecParams(ctx, "CREATE DATABASE "+ident(name)+" TEMPLATE "+ident(template)+" "+a.order.Options, nil, nil, nil, nil).Read().Err
+		return a.conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Read().Err
 	})
 }
 
-// compare makes sure that a copy of a template that is not replicated will be the same on all nodes.
-func (a *arrangement) compare(ctx context.Context, conn *pgx.Conn) error {
+// inspect makes sure that a copy of a template that is not replicated will be the same on all nodes. If the origin's has objects, the
+// others copy that.
+func (a *arrangement) inspect(ctx context.Context, conn *pgx.Conn) error {
 	o := a.order
 	object, err := schema.FirstObject(ctx, conn)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	if a.origin {
-		o.Copied = object != ""
-	}
-	if o.Copied {
+	case object == "":
+		o.Copied = false // of an earlier attempt
+		return a.compare(ctx, conn)
+	case a.origin:
+		o.Copied = true
 		return a.checkCopy(ctx)
 	}
-	if object != "" {
-		return &mtm.Error{
-			Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("template %s differs between the nodes", quoted(o.Template)),
-			Detail: fmt.Sprintf("On node %d it is empty, and on node %d it has %s.", o.Origin, a.cfg.NodeID, object),
-			Hint:   fmt.Sprintf("Make the templates equal, connect to node %d, or use TEMPLATE template0.", a.cfg.NodeID),
-		}
+	return &mtm.Error{
+		Code: mtm.CodeNotSupported, Msg: fmt.Sprintf("template %s differs between the nodes", quoted(o.Template)),
+		Detail: fmt.Sprintf("On node %d it is empty, and on node %d it has %s.", o.Origin, a.cfg.NodeID, object),
+		Hint:   fmt.Sprintf("Make the templates equal, connect to node %d, or use TEMPLATE template0.", a.cfg.NodeID),
 	}
+}
+
+// compare fails if the copy of an empty template differs from the origin's, as in its encoding.
+func (a *arrangement) compare(ctx context.Context, conn *pgx.Conn) error {
+	o := a.order
 	likeness, err := schema.Likeness(ctx, conn)
 	if a.origin {
 		o.Likeness = likeness

@@ -54,7 +54,11 @@ func (r *Registry) order(ctx context.Context, conn *pgx.Conn, c api.DatabaseComm
 	if order == nil {
 		return err != nil, err
 	}
-	return true, r.send(ctx, conn, *order)
+	var inTemplate func(sql string) error
+	if order.Template == c.Current {
+		inTemplate = c.InSession
+	}
+	return true, r.send(ctx, conn, *order, inTemplate)
 }
 
 // inTurn runs do when no other order is under way, and this node has the effects of all earlier ones.
@@ -76,11 +80,11 @@ func (r *Registry) inTurn(ctx context.Context, do func(home *pgx.Conn) error) er
 }
 
 // send arranges an order here, and commits it on all nodes.
-func (r *Registry) send(ctx context.Context, conn *pgx.Conn, order schema.DatabaseOrder) error {
+func (r *Registry) send(ctx context.Context, conn *pgx.Conn, order schema.DatabaseOrder, inTemplate func(sql string) error) error {
 	order.Origin = r.cfg.NodeID
 	defer r.sweepEverywhere(context.WithoutCancel(ctx), conn)
 	for try := 1; ; try++ {
-		a := &arrangement{Registry: r, order: &order, conn: conn, origin: true}
+		a := &arrangement{Registry: r, order: &order, conn: conn, origin: true, inTemplate: inTemplate}
 		done, err := a.run(ctx)
 		if err != nil {
 			return err

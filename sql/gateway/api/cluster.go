@@ -27,6 +27,8 @@ type DatabaseCommand struct {
 	// Refusal is set if the statement may not run where it was sent, such as in a transaction block. The client gets this error only if the statement
 	// is about a replicated database.
 	Refusal *mtm.Error
+	// InSession runs a statement in the client's session, if its database is not replicated. No other session can copy that database.
+	InSession func(sql string) error
 
 	// Restores is the kind of statement, such as CREATE ROLE, if the session is restoring a dump, and otherwise 0. The cluster treats a dump's
 	// statements specially: for example, it skips those that would drop mtm's own roles.

@@ -26,9 +26,11 @@ type Protected struct {
 	// statements that may be about a database.
 	Others func(text string) (names []string, refusal *mtm.Error)
 
-	// Restore lets the cluster execute a statement of a dump that is being restored, such as CREATE DATABASE. taken is false if the statement should
+	// Concerns reports whether any database but the main one is replicated, or would be.
+	Concerns func() bool
+	// Run lets the cluster execute a command on a database, or a statement of a dump that is being restored. taken is false if the statement should
 	// just run on this node.
-	Restore func(context.Context, api.DatabaseCommand) (taken bool, _ *mtm.Error)
+	Run func(context.Context, api.DatabaseCommand) (taken bool, _ *mtm.Error)
 }
 
 // errKeepDatabase is the error for a statement that would drop, rename or close the replicated database name.

@@ -15,8 +15,8 @@ import (
 )
 
 // A dump creates and drops each database while connected to the previous one, which may be the unreplicated template1. So in an unreplicated database
-// too, the gateway intercepts a dump's statements about databases and roles, to run them on all nodes. The goroutine that reads the client asks
-// PostgreSQL whether the session is restoring a dump, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and
+// too, the gateway intercepts statements about databases, and a dump's about roles, to run them on all nodes. The goroutine that reads the client
+// asks PostgreSQL whether the session is restoring a dump, and waits. The goroutine that reads PostgreSQL takes the result, runs the statement, and
 // answers the client.
 
 // restorer watches a session of an unreplicated database for the restore of a dump, which it recognizes by the session's settings. A dump may create
@@ -31,14 +31,20 @@ type restorer struct {
 
 	// asked holds a client's statement, such as a CREATE DATABASE that may have to run on all nodes, while the gateway queries whether the session is
 	// restoring a dump. A full channel tells the goroutine that reads PostgreSQL that the next answer is to that query, and not for the client.
-	asked chan statement.DumpCommand
+	asked chan offered
 	// taken tells the goroutine that reads the client whether the cluster has handled a statement of a dump, which is otherwise relayed to
 	// PostgreSQL. It is closed when the goroutine that reads PostgreSQL ends.
 	taken chan bool
 }
 
+// offered is a client's statement, in the client's encoding.
+type offered struct {
+	statement.DumpCommand
+	text string
+}
+
 func newRestorer(l *login.Login, client *Client, protected Protected) *restorer {
-	return &restorer{protected: protected, login: l, client: client, asked: make(chan statement.DumpCommand, 1), taken: make(chan bool, 1)}
+	return &restorer{protected: protected, login: l, client: client, asked: make(chan offered, 1), taken: make(chan bool, 1)}
 }
 
 // dumpVerb is a cheap filter for the statements of a dump, so that most other statements need not be lexed.
@@ -48,17 +54,19 @@ var dumpVerb = regexp.MustCompile(`(?m)^(?:CREATE|ALTER|DROP|GRANT|REVOKE|COMMEN
 // the client has received its answer. Otherwise the caller must pass the Query on to dst.
 func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	r.likely = r.likely || bytes.Contains(text, []byte("standard_conforming_strings"))
-	if !r.likely || !dumpVerb.Match(text) {
+	ofDump := r.likely && dumpVerb.Match(text)
+	if !ofDump && !databaseWord.Match(text) {
 		return false, nil
 	}
 	c := statement.ParseDumpCommand(string(text))
-	if c.Step == 0 || (c.Step == statement.StepDefine || c.Step == statement.StepCopy) && r.login.Database() != "template1" {
+	inTemplate := c.Step == statement.StepDefine || c.Step == statement.StepCopy
+	if ofDump = ofDump && c.Step != 0 && (!inTemplate || r.login.Database() == "template1"); !ofDump && !r.concerns(c.DatabaseCommand) {
 		return false, nil
 	}
 	if err := dst.Flush(); err != nil || !r.client.markBusy() {
 		return false, err
 	}
-	r.asked <- c
+	r.asked <- offered{c, string(text)}
 	// The first Parse only checks the syntax of the client's text. The second is the query that finds out whether the session is restoring a dump.
 	question := wire.AppendParse(wire.AppendParse(nil, "", string(text)), "", database.Question)
 	if _, err := r.login.Backend.Write(wire.AppendSync(wire.AppendExecute(wire.AppendBind(question, "", "", string(text)), ""))); err != nil {
@@ -71,6 +79,11 @@ func (r *restorer) offer(dst *bufio.Writer, text []byte) (taken bool, _ error) {
 	return taken, nil
 }
 
+// concerns reports whether c may create, rename or drop a replicated database beside the main one.
+func (r *restorer) concerns(c statement.DatabaseCommand) bool {
+	return c.Verb != 0 && c.Name != login.ClipName(r.protected.Home) && r.protected.Concerns()
+}
+
 // intercept is called before each message of PostgreSQL. If the gateway has held back a client's statement, such as CREATE DATABASE, to query whether
 // the session is restoring a dump, intercept consumes the result and returns true. In a restore it then has the statement run on all nodes, if it
 // concerns them, and answers the client.
@@ -79,18 +92,20 @@ func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.R
 		return false, nil
 	}
 	parsed := <-r.asked
-	answer, err := readAnswer(dst, src)
+	answer, _, err := readAnswer(dst, src)
 	if err != nil {
 		return true, err
 	}
 	var taken bool
 	var result *mtm.Error
 	c, readOnly := database.Read(answer)
-	if c.Restores != 0 && !readOnly {
-		c.Relayed = true
-		taken, result = r.protected.Restore(ctx, c)
+	if (c.Restores != 0 || r.concerns(c.DatabaseCommand)) && !readOnly {
+		if c.Relayed = true; c.Text == parsed.text { // else the client's encoding differs from that of the cluster's statements
+			c.InSession = func(sql string) error { return r.execute(dst, src, sql) }
+		}
+		taken, result = r.protected.Run(ctx, c)
 	}
-	_, _ = dst.Write(replyTo(parsed, taken, result)) // Flush below reports any error
+	_, _ = dst.Write(replyTo(parsed.DumpCommand, taken, result)) // Flush below reports any error
 	switch {
 	case database.Stops(c, login.ClipName(r.protected.Home), result):
 		_, _ = dst.Write(wire.AppendError(nil, 'E', "FATAL", database.ErrStopped))
@@ -105,22 +120,36 @@ func (r *restorer) intercept(ctx context.Context, dst *bufio.Writer, src *wire.R
 	return true, err
 }
 
-// readAnswer reads up to a ReadyForQuery, and returns the first column of the row, or "" after an error. It copies notifications,
+// execute runs one statement of the cluster's while the client waits.
+func (r *restorer) execute(dst *bufio.Writer, src *wire.Reader, sql string) error {
+	if _, err := r.login.Backend.Write(wire.AppendSync(wire.AppendExecute(wire.AppendBind(wire.AppendParse(nil, "", sql), "", ""), ""))); err != nil {
+		return err
+	}
+	_, failure, err := readAnswer(dst, src)
+	if err == nil && failure != nil {
+		return failure
+	}
+	return err
+}
+
+// readAnswer reads up to a ReadyForQuery, and returns the first column of the row, or "" and PostgreSQL's error. It copies notifications,
 // ParameterStatus messages and FATAL errors to dst.
-func readAnswer(dst *bufio.Writer, src *wire.Reader) (value string, _ error) {
+func readAnswer(dst *bufio.Writer, src *wire.Reader) (value string, failure *mtm.Error, _ error) {
 	for {
 		typ, size, err := src.Header()
 		if err != nil {
-			return "", err
+			return "", nil, err
 		}
 		msg, err := src.AppendTo(nil, size)
 		switch {
 		case err != nil || typ == 'Z':
-			return value, err
+			return value, failure, err
 		case typ == 'D':
 			value = wire.FirstColumn(msg)
 		case typ == 'A', typ == 'S', typ == 'E' && wire.Field(msg[5:], 'V') == "FATAL":
 			_, _ = dst.Write(msg) // the next Flush reports any error
+		case typ == 'E':
+			failure = wire.ParseError(msg[5:])
 		}
 	}
 }

@@ -41,7 +41,9 @@ func Read(answer string) (c api.DatabaseCommand, readOnly bool) {
 }
 
 // IsRemark reports whether e, a result of Feature.Run, is a notice or a warning.
-func IsRemark(e *mtm.Error) bool { return e != nil && (e.Code == mtm.CodeSuccess || e.Code == "01000") }
+func IsRemark(e *mtm.Error) bool {
+	return e != nil && (e.Code == mtm.CodeSuccess || e.Code == mtm.CodeWarning)
+}
 
 // ErrStopped ends a session that restores a dump, if the dump's DROP DATABASE of the main database has failed. That database holds the cluster's
 // state, so mtm empties it instead of dropping it. After a mere error, psql would continue, and add the dump's rows to the old ones.
