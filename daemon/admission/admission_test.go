@@ -140,6 +140,11 @@ func TestSettingsOfTheServerApply(t *testing.T) {
 
 	want.Stale = errors.New("down")
 	require.Equal(t, want, s.Access().Secure(func(hba.Query) error { return want.Stale }))
+
+	if pg.HasSetting("ssl_sni", "on") {
+		s.configure("ssl_sni = on")
+		require.Nil(t, s.now().ClientCAs)
+	}
 }
 
 func (s site) serverAdmits(c *testcert.Cert) bool {

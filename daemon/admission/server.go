@@ -41,9 +41,10 @@ const maxLists = 1000
 
 const (
 	// settingsSQL avoids pg_settings, which computes all settings. The two lists of ciphers are PostgreSQL's default, and its value if built
-	// without TLS.
+	// without TLS. With ssl_sni, PostgreSQL takes its authorities from pg_hosts.conf, and may not trust those of ssl_ca_file.
 	settingsSQL = `SELECT pg_catalog.current_setting('ssl') = 'on', pg_catalog.current_setting('ssl_cert_file'), pg_catalog.current_setting('ssl_key_file'),
-		pg_catalog.current_setting('ssl_ca_file'), pg_catalog.current_setting('ssl_crl_file'), pg_catalog.current_setting('ssl_crl_dir'),
+		CASE pg_catalog.current_setting('ssl_sni', true) WHEN 'on' THEN '' ELSE pg_catalog.current_setting('ssl_ca_file') END,
+		pg_catalog.current_setting('ssl_crl_file'), pg_catalog.current_setting('ssl_crl_dir'),
 		pg_catalog.current_setting('ssl_min_protocol_version') = 'TLSv1.3',
 		pg_catalog.current_setting('ssl_ciphers') <> ALL ('{HIGH:MEDIUM:+3DES:!aNULL,none}')`
 

@@ -204,6 +204,11 @@ func (s *Server) DSN(database string) string {
 	return fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=%s sslmode=disable", s.Port, database)
 }
 
+// HasSetting reports whether the server's version knows a setting with that value.
+func (s *Server) HasSetting(name, value string) bool {
+	return s.Exec("postgres", "ALTER SYSTEM SET "+name+" = "+value, "ALTER SYSTEM RESET "+name) == nil
+}
+
 // Exec runs each script in the same new session of a database.
 func (s *Server) Exec(database string, scripts ...string) (err error) {
 	ctx := context.Background()
