@@ -71,7 +71,8 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		Counted: d.metrics.Incident.Inc, Cleared: d.storage.Forget, TidyIndexes: func() { s.admin.TidyIndexes() }, Log: log,
 		ChangingCatalog: core.ChangingCatalog,
 	})
-	s.statistics = &adminserver.Statistics{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
+	peering := adminserver.Peering{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
+	s.statistics = &adminserver.Statistics{Peering: peering}
 	s.admin = adminserver.New(adminserver.Config{
 		NodeID: cfg.NodeID, Database: id, Databases: d.databases, Cluster: cfg.Cluster, Version: version, PeerAdvertise: cfg.PeerAdvertise, Certs: cfg.CertFiles(),
 		Core: core, Members: d.members, Report: d.reporter.Report, Settings: d.settings, Notify: s.relay.Receive, Reserve: s.blocks.Reserve,
@@ -83,7 +84,7 @@ func (d *daemon) newServed(id mtm.DatabaseID) *served {
 		roster, _ := d.members.Roster() // there is one before there is a status to publish
 		return roster.Cluster()
 	}
-	backends := &adminserver.Backends{Status: core.Status, Fresh: core.Fresh, Dial: dial, Connect: connect}
+	backends := &adminserver.Backends{Peering: peering}
 	answer := d.locks.Answering(id, reporting.AnsweringSessions(sessions, backends.Answering(s.admin.Answer)))
 	s.publisher = d.reporter.NewPublisher(id, connect, cluster, d.guardAnswers(answer))
 	s.publisher.Also = s.blocks.Look

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm/admin"
-	"mtm/coordinator"
 	"mtm/daemon/localpg"
 	"mtm/internal/mtm"
 	"mtm/internal/pg/pgpool"
@@ -26,10 +25,7 @@ import (
 // Statistics is both ends of the gRPC service Statistics.
 type Statistics struct {
 	mtmpb.UnimplementedStatisticsServer
-	Status  func() *coordinator.Status
-	Fresh   func(context.Context) error // waits until this node has the acknowledged commits
-	Dial    admin.Dialer
-	Connect localpg.ConnectFunc
+	Peering
 }
 
 // Register adds the service to s.
@@ -47,7 +43,12 @@ func (svc *Statistics) OnOthers(ctx context.Context, job api.Analyze) []*mtm.Err
 	}
 	failed := admin.Each(st.Generation.Configured.Without(st.ID), func(id mtm.NodeID) *mtm.Error {
 		code, detail := mtm.CodeConnectionLost, ""
-		if answer, err := svc.call(ctx, id, req); err != nil {
+		var answer *mtmpb.AnalyzeResponse
+		err := svc.call(ctx, id, func(ctx context.Context, conn *admin.Conn) (err error) {
+			answer, err = conn.Analyze(ctx, req)
+			return err
+		})
+		if err != nil {
 			detail = err.Error()
 		} else if code, detail = answer.GetSqlstate(), string(answer.GetMessage()); code == "" {
 			return nil
@@ -58,15 +59,6 @@ func (svc *Statistics) OnOthers(ctx context.Context, job api.Analyze) []*mtm.Err
 	return slices.DeleteFunc(failed, func(e *mtm.Error) bool { return e == nil })
 }
 
-func (svc *Statistics) call(ctx context.Context, id mtm.NodeID, req *mtmpb.AnalyzeRequest) (answer *mtmpb.AnalyzeResponse, err error) {
-	present := func() error { return admin.Present(svc.Status(), id) }
-	err = svc.Dial.CallWhile(ctx, id, present, func(ctx context.Context, conn *admin.Conn) (err error) {
-		answer, err = conn.Analyze(ctx, req)
-		return err
-	})
-	return answer, err
-}
-
 // Analyze implements the service Statistics.
 func (svc *Statistics) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (*mtmpb.AnalyzeResponse, error) {
 	for _, text := range req.GetStatements() {
@@ -74,10 +66,7 @@ func (svc *Statistics) Analyze(ctx context.Context, req *mtmpb.AnalyzeRequest) (
 			return nil, admin.Refusal(fmt.Errorf("%.100q is not an ANALYZE statement", text))
 		}
 	}
-	if err := svc.Fresh(ctx); err != nil {
-		return nil, admin.Refusal(err)
-	}
-	conn, err := svc.Connect(ctx, pgpool.Analyze)
+	conn, err := svc.connectFresh(ctx, pgpool.Analyze)
 	if err != nil {
 		return nil, admin.Refusal(err)
 	}

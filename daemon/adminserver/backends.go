@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc"
 
 	"mtm/admin"
-	"mtm/coordinator"
 	"mtm/daemon/localpg"
 	"mtm/internal/mtm"
 	"mtm/internal/pg/pgpool"
@@ -31,12 +30,7 @@ const (
 )
 
 // Backends is both ends of the gRPC service Backends.
-type Backends struct {
-	Status  func() *coordinator.Status
-	Fresh   func(context.Context) error // waits until this node has the acknowledged commits
-	Dial    admin.Dialer
-	Connect localpg.ConnectFunc
-}
+type Backends struct{ Peering }
 
 // Register adds the service to s.
 func (svc *Backends) Register(s grpc.ServiceRegistrar) { mtmpb.RegisterBackendsServer(s, svc) }
@@ -72,7 +66,7 @@ func (svc *Backends) elsewhere(ctx context.Context, role string) (view channel.V
 	var missing []string
 	for _, l := range admin.Each(st.Generation.Configured.Without(st.ID), func(id mtm.NodeID) (l listed) {
 		l.Node = id
-		l.err = svc.call(ctx, id, func(ctx context.Context, conn *admin.Conn) error {
+		l.err = svc.callBriefly(ctx, id, func(ctx context.Context, conn *admin.Conn) error {
 			answer, err := conn.ListBackends(ctx, &mtmpb.ListBackendsRequest{Role: role})
 			for _, row := range answer.GetRows() {
 				l.Clients = append(l.Clients, json.RawMessage(row))
@@ -92,7 +86,7 @@ func (svc *Backends) elsewhere(ctx context.Context, role string) (view channel.V
 
 func (svc *Backends) endElsewhere(ctx context.Context, c channel.Client) (bool, *mtm.Error) {
 	var answer *mtmpb.EndBackendResponse
-	err := svc.call(ctx, c.Node, func(ctx context.Context, conn *admin.Conn) (err error) {
+	err := svc.callBriefly(ctx, c.Node, func(ctx context.Context, conn *admin.Conn) (err error) {
 		answer, err = conn.EndBackend(ctx, &mtmpb.EndBackendRequest{Role: c.Role, Pid: c.PID, WaitMs: c.WaitMillis})
 		return err
 	})
@@ -107,10 +101,10 @@ func (svc *Backends) endElsewhere(ctx context.Context, c channel.Client) (bool, 
 	return answer.GetEnded(), nil
 }
 
-func (svc *Backends) call(ctx context.Context, id mtm.NodeID, do func(context.Context, *admin.Conn) error) error {
+func (svc *Backends) callBriefly(ctx context.Context, id mtm.NodeID, do func(context.Context, *admin.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, backendsWait)
 	defer cancel()
-	return svc.Dial.CallWhile(ctx, id, func() error { return admin.Present(svc.Status(), id) }, do)
+	return svc.call(ctx, id, do)
 }
 
 // listClients leaves out the columns that mean something on this node only. The text of a query is in the encoding of its own database.
@@ -151,10 +145,7 @@ func (svc *Backends) End(ctx context.Context, req *mtmpb.EndBackendRequest) (*mt
 
 // as runs do in a session that has the rights of role, as the acknowledged commits have left them.
 func (svc *Backends) as(ctx context.Context, role string, do func(*pgx.Conn) error) error {
-	if err := svc.Fresh(ctx); err != nil {
-		return err
-	}
-	conn, err := svc.Connect(ctx, pgpool.Backends)
+	conn, err := svc.connectFresh(ctx, pgpool.Backends)
 	if err != nil {
 		return err
 	}

@@ -57,8 +57,9 @@ type Keeper struct {
 	pg    *server
 	disks []*disk
 	tried time.Time // to connect
-	// writers are those that were writing when a disk became full, and still are. It is nil until they are known.
-	writers []writer
+	// writers are those that were writing when a disk became full, and still are.
+	writers      []writer
+	writersKnown bool
 }
 
 var _ fulldisk.Reserve = (*Keeper)(nil)
@@ -153,24 +154,24 @@ func (k *Keeper) look(ctx context.Context) (err error) {
 func (k *Keeper) follow(ctx context.Context, full bool) error {
 	if !full {
 		k.full.Store(nil)
-		k.writers = nil
+		k.writers, k.writersKnown = nil, false
 		return nil
 	}
 	k.full.Store(errFull)
-	if k.pg == nil || k.writers != nil && len(k.writers) == 0 {
+	if k.pg == nil || k.writersKnown && len(k.writers) == 0 {
 		return nil
 	}
 	now, err := k.pg.writers(ctx)
 	if err != nil {
 		return err
 	}
-	if k.writers != nil { // those that have begun since may be freeing space
+	if k.writersKnown { // those that have begun since may be freeing space
 		now = slices.DeleteFunc(now, func(w writer) bool { return !slices.Contains(k.writers, w) })
 	}
 	for _, w := range now {
 		k.cfg.Abort(w.PID, errFull)
 	}
-	k.writers = append([]writer{}, now...)
+	k.writers, k.writersKnown = now, true
 	return nil
 }
 
