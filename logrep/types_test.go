@@ -49,6 +49,9 @@ var survivors = map[string]string{
 	"datemultirange": "'{[-infinity,2000-01-01]}'", "tsmultirange": "'{(,2000-01-01)}'", "tstzmultirange": "'{(2000-01-01,)}'",
 }
 
+// survivorsOf19 are those of the types that PostgreSQL 19 has added.
+var survivorsOf19 = map[string]string{"oid8": "'18446744073709551615'", "regdatabase": "0 ; 'template1'"}
+
 // withoutInput are the types whose input function rejects every text. Only catalogs and indexes have their values.
 var withoutInput = []string{"gtsvector", "pg_brin_bloom_summary", "pg_brin_minmax_multi_summary", "pg_dependencies", "pg_mcv_list", "pg_ndistinct", "pg_node_tree"}
 
@@ -82,6 +85,10 @@ func samples(typ, list string) (values []string) {
 func TestEveryBuiltInTypeSurvives(t *testing.T) {
 	var setup, tables []string
 	var steps [5][]string
+	survivors := maps.Clone(survivors)
+	if pgtest.ServerA.Exec("postgres", "SELECT NULL::oid8") == nil {
+		maps.Copy(survivors, survivorsOf19)
+	}
 	for typ, list := range survivors {
 		setup, tables = append(setup, strings.ReplaceAll(nestedSQL, "#", typ)), append(tables, "t_"+typ)
 		insert := "INSERT INTO t_# SELECT r.* FROM (VALUES (" + strings.Join(samples(typ, list), "), (") + ")) s (v), generate_series(%s) n, row_#(n, v) r"

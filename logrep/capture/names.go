@@ -20,7 +20,7 @@ import (
 // These are the OIDs of the types whose values print as the name of a role or of another object, such as regrole and regclass, and of their arrays.
 var (
 	roleAliases   = []uint32{1033, 1034, 4096, 4097} // regrole and aclitem
-	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192}
+	objectAliases = []uint32{24, 1008, 2202, 2203, 2204, 2205, 2206, 2207, 2208, 2209, 2210, 2211, 3734, 3735, 3769, 3770, 4089, 4090, 4191, 4192, 6490, 6491}
 )
 
 // rowValue matches the start of a composite value in text form, also inside an array or a range.

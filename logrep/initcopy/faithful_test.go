@@ -72,7 +72,7 @@ COMMENT ON TABLE party IS E'\\;\n--\n-- Name: x; Type: ACL; Schema: -; Owner: x\
 CREATE SCHEMA "x; Type: PUBLICATION TABLE; Schema: y"; CREATE TABLE "x; Type: PUBLICATION TABLE; Schema: y"."mtm t" (a int);
 CREATE PUBLICATION "mtm too" FOR TABLE whole;
 CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler; CREATE TABLE other1 (a int) USING other; CREATE TABLE other2 (a int) USING other;
-ALTER DATABASE postgres SET standard_conforming_strings = off`
+DO $d$ BEGIN ALTER DATABASE postgres SET standard_conforming_strings = off; EXCEPTION WHEN feature_not_supported THEN END $d$ -- 19 has no off`
 
 func TestACopyHasTheDefinitionsOfItsDonor(t *testing.T) {
 	testsize.Long(t)

@@ -31,8 +31,10 @@ func TestReplicatedDatabaseIsKept(t *testing.T) {
 		require.ErrorContains(t, extended(text), "55006", text[max(len(text)-80, 0):])
 	}
 	require.ErrorContains(t, simple("select 1; alter database kept rename to other"), "55006")
-	require.NoError(t, simple("set standard_conforming_strings = off"))
-	require.ErrorContains(t, simple(`select '\''; alter database kept rename to other; -- '`), "55006")
+	if pg.HasSetting("standard_conforming_strings", "off") {
+		require.NoError(t, simple("set standard_conforming_strings = off"))
+		require.ErrorContains(t, simple(`select '\''; alter database kept rename to other; -- '`), "55006")
+	}
 	padding := "/*" + strings.Repeat("x", statement.MaxText) + "*/"
 	require.Error(t, simple(padding+"drop database kept"))
 	require.Error(t, extended("drop database kept"+padding))

@@ -404,6 +404,9 @@ func TestEveryStatementOfAQueryIsLookedAt(t *testing.T) {
 	require.Equal(t, 0, h.direct(t, "select count(*) from t"))
 	require.Equal(t, 0, h.direct(t, "select count(*) from pg_prepared_xacts"))
 	for _, ms := range [][]pgproto3.FrontendMessage{{&pgproto3.Query{String: unreadCopy}}, append(pbe(unreadCopy), sync_)} {
+		if !pg.HasSetting("standard_conforming_strings", "off") {
+			break
+		}
 		r := dialRaw(t, h.addr).login()
 		r.send(&pgproto3.Query{String: "set standard_conforming_strings = off"})
 		r.until("ReadyForQuery")

@@ -63,12 +63,17 @@ func pgVersion(ctx context.Context, dir string, cred *syscall.Credential) (text 
 		}
 		return "", 0, fmt.Errorf("no PostgreSQL in %s: %w (%s)", dir, err, fix)
 	}
-	m := regexp.MustCompile(`\(PostgreSQL\) ((\d+)[^ \n]*)`).FindStringSubmatch(string(out))
+	m := regexp.MustCompile(`\(PostgreSQL\) (\d[^ \n]*)`).FindStringSubmatch(string(out))
 	if m == nil {
 		return "", 0, fmt.Errorf("%s/postgres: version %q is not understood", dir, strings.TrimSpace(string(out)))
 	}
-	major, err = strconv.Atoi(m[2])
-	return m[1], major, err
+	return m[1], pgversion.Parse(m[1]).Major(), nil
+}
+
+// MajorVersion is that of the server program in dir.
+func MajorVersion(ctx context.Context, dir string) (int, error) {
+	_, major, err := pgVersion(ctx, dir, nil)
+	return major, err
 }
 
 // postgresUser is whom PostgreSQL runs as: nil (ourselves), or, when we are root, the user postgres.

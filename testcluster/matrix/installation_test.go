@@ -30,9 +30,7 @@ func installed(t *testing.T) (bin string, major int) {
 	t.Helper()
 	bin, err := devcluster.FindPgBin()
 	require.NoError(t, err)
-	version, err := exec.CommandContext(t.Context(), filepath.Join(bin, "postgres"), "--version").Output()
-	require.NoError(t, err)
-	major, err = strconv.Atoi(string(regexp.MustCompile(`\d+`).Find(version)))
+	major, err = devcluster.MajorVersion(t.Context(), bin)
 	require.NoError(t, err)
 	return bin, major
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"mtm/testcluster"
+	"mtm/testcluster/devcluster"
 )
 
 // playDebian stands in for Debian's programs that manage servers. pg_createcluster puts a server of bin in the place of the node's.
@@ -72,9 +73,11 @@ func TestMajorUpgrade(t *testing.T) {
 	}
 	load.finish()
 	m.next()
+	major, err := devcluster.MajorVersion(t.Context(), newest)
+	require.NoError(t, err)
 	for _, n := range c.Nodes() {
 		require.Equal(t, newest, n.Info().PgBin)
-		require.Equal(t, "18 t", n.Psql("SELECT concat(current_setting('server_version_num')::int / 10000, ' ', rolpassword IS NOT NULL) FROM pg_authid WHERE rolname = 'app'"))
+		require.Equal(t, fmt.Sprint(major, " t"), n.Psql("SELECT concat(current_setting('server_version_num')::int / 10000, ' ', rolpassword IS NOT NULL) FROM pg_authid WHERE rolname = 'app'"))
 	}
 	m.verify(1, 2, 3)
 }

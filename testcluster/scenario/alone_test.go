@@ -39,7 +39,7 @@ var alones = []struct{ before, script string }{
 	// A COMMIT that the lexer does not take.
 	{"", "BEGIN; INSERT INTO alone VALUES (#); COMMIT " + past},
 	{"", "BEGIN; INSERT INTO alone VALUES (#); ; /* \n */ end -- " + past},
-	{"SET standard_conforming_strings = off", `BEGIN; INSERT INTO alone VALUES (#); COMMIT /* \ */`},
+	{escapingStrings, `BEGIN; INSERT INTO alone VALUES (#); COMMIT /* \ */`},
 	// What runs at COMMIT.
 	{"CREATE TEMP TABLE notes (id int); CREATE CONSTRAINT TRIGGER d AFTER INSERT ON notes DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION lone()",
 		"BEGIN; INSERT INTO notes VALUES (#); COMMIT"},
@@ -53,6 +53,9 @@ var alones = []struct{ before, script string }{
 	{"CREATE TEMP TABLE notes (id int)", "INSERT INTO information_schema.alone VALUES (#)"},
 	{"", "BEGIN; DO 'BEGIN CREATE TYPE lone_# AS ENUM ()\\; END'; RESET ALL; COMMIT"},
 }
+
+// escapingStrings does nothing on PostgreSQL 19, where every string conforms.
+const escapingStrings = "SELECT set_config('standard_conforming_strings', 'off', false) WHERE current_setting('server_version_num')::int < 190000"
 
 // nothingAlone: what was written is on all nodes, or on none, by whatever way PostgreSQL may commit. The cluster's own end looks for incidents.
 func nothingAlone(t *testing.T, c *testcluster.Cluster) {

@@ -126,5 +126,8 @@ func hostileSettings(t *testing.T, server *pgx.Conn) map[string]string {
 	}
 	require.Empty(t, one[[]string](t, server, `SELECT ARRAY(SELECT name FROM pg_settings WHERE (name ~ 'timeout|limit' OR category ~ 'Statement Behavior')
 		AND NOT $1::jsonb ? name AND name <> ALL ($2))`, all, untried), "pin these in pgpool, or show that they are endured")
+	if one[int](t, server, "SELECT current_setting('server_version_num')::int") >= 190000 {
+		delete(all, "standard_conforming_strings")
+	}
 	return one[map[string]string](t, server, "SELECT json_object_agg(name, $1::jsonb ->> name) FROM pg_settings WHERE $1::jsonb ? name", all)
 }

@@ -389,12 +389,16 @@ func settingsOfDDL(t *testing.T, c *testcluster.Cluster) {
 	execSQL(t, c.Node(1).Connect(), "CREATE ROLE modest; CREATE SCHEMA meant AUTHORIZATION modest")
 	const state = `SELECT string_agg(concat_ws(' ', attrelid::regclass, pg_get_expr(adbin, adrelid)), E'\n' ORDER BY adrelid::regclass::text, adnum)
 		FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum JOIN pg_class r ON r.oid = adrelid WHERE relnamespace = 'meant'::regnamespace`
-	const columns = ` (d date DEFAULT '01/02/2020', t text DEFAULT 'a\\b it\'s')`
+	escapes, strs := "", "SET standard_conforming_strings = off"
+	if serverVersion(t, c.Node(1).URL()) >= 190000 { // where every string conforms
+		escapes, strs = "E", ""
+	}
+	columns := ` (d date DEFAULT '01/02/2020', t text DEFAULT ` + escapes + `'a\\b it\'s')`
 	for i, role := range []string{"none", "modest"} {
 		db := c.Node(1 + i).Connect()
-		execAll(t, db, "SET SESSION AUTHORIZATION "+strings.Replace(role, "none", "DEFAULT", 1), "SET DateStyle = 'SQL, DMY'", "SET standard_conforming_strings = off",
+		execAll(t, db, "SET SESSION AUTHORIZATION "+strings.Replace(role, "none", "DEFAULT", 1), "SET DateStyle = 'SQL, DMY'", strs,
 			"CREATE TABLE meant.plain_"+role+columns, "DO $$ BEGIN CREATE TABLE meant.nested_"+role+columns+"; END $$",
-			"CREATE TABLE meant.rows_"+role+" AS SELECT 'it\\'s' AS t, random() AS r", "CREATE TABLE meant.date_"+role+" (d date DEFAULT '01/02/2020')")
+			"CREATE TABLE meant.rows_"+role+" AS SELECT "+escapes+"'it\\'s' AS t, random() AS r", "CREATE TABLE meant.date_"+role+" (d date DEFAULT '01/02/2020')")
 		rows := one[string](t, db, "SELECT concat(t, r) FROM meant.rows_"+role)
 		require.Contains(t, rows, "it's")
 		want := one[string](t, c.Node(1+i).Connect(), state)

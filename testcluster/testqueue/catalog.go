@@ -144,6 +144,7 @@ func unitJobs(name string, tests []test) []job {
 		repeat(stepRaceUnits, inTurn, "race_units"),
 		repeat("units-on-16", release, "on_postgres 16 go_test"),
 		repeat("units-on-17", release, "on_postgres 17 go_test"),
+		repeat("units-on-19", release, "on_postgres 19 go_test"),
 	}
 }
 

@@ -105,7 +105,8 @@ func TestProvokedErrorsAreNotConfirmed(t *testing.T) {
 	_, err := run(t, "CREATE INDEX ON t (reads(a))")
 	require.True(t, selfcheck.Suspect(err).IsFile(), "%v", err)
 	runs := must(t, "SELECT last_value FROM runs")
-	must(t, `ALTER DATABASE postgres SET standard_conforming_strings = off; ALTER DATABASE postgres SET temp_buffers = 1073741823;
+	must(t, `DO $d$ BEGIN ALTER DATABASE postgres SET standard_conforming_strings = off; EXCEPTION WHEN feature_not_supported THEN END $d$;
+		ALTER DATABASE postgres SET temp_buffers = 1073741823;
 		ALTER DATABASE postgres SET default_transaction_read_only = on`)
 	defer must(t, "BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT")
 	require.NoError(t, check(t, err))
