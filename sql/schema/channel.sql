@@ -11,10 +11,12 @@
 CREATE OR REPLACE FUNCTION mtm.mailbox_file(mailbox text) RETURNS text LANGUAGE sql IMMUTABLE RETURN 'pg_stat_tmp/mtm_' || mailbox;
 
 -- The line is not a part of the COPY's text, which pg_stat_statements would keep.
+-- ext4 and XFS write a file to disk when it is first closed after a truncation, and the next truncation waits for that. So the query opens and
+-- closes the file while it is still empty.
 CREATE OR REPLACE FUNCTION mtm.write_line(mailbox text, line text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM set_config('mtm.line', line, true);
-    EXECUTE format($c$COPY (SELECT current_setting('mtm.line') WHERE current_setting('mtm.line') <> '') TO %L$c$,
+    EXECUTE format($c$COPY (SELECT current_setting('mtm.line') WHERE current_setting('mtm.line') <> '' AND pg_read_binary_file(%1$L, 0, 0) = '') TO %1$L$c$,
         current_setting('data_directory') || '/' || mtm.mailbox_file(mailbox));
     PERFORM set_config('mtm.line', '', true);
 END $$;
