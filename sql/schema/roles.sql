@@ -50,17 +50,22 @@ $$;
 
 -- REASSIGN OWNED gives away all objects of a role, so one object of each shows it. The state keeps those as "role:catalog:object". DDL may
 -- change them too: they are chosen anew after each statement.
-CREATE OR REPLACE FUNCTION mtm.note_owners() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION mtm.owned_samples() RETURNS text[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     db oid := (SELECT oid FROM pg_database WHERE datname = current_database());
 BEGIN
-    PERFORM mtm.change_state(jsonb_build_object('roles_noted', true, 'owned', array_remove(ARRAY(SELECT (
+    RETURN array_remove(ARRAY(SELECT (
         SELECT concat_ws(':', r.oid, s.classid, s.objid) FROM pg_shdepend s
         WHERE (s.refclassid, s.refobjid, s.dbid, s.deptype) = (r.tableoid, r.oid, db, 'o')
             AND s.classid <> ALL ('{pg_default_acl,pg_user_mapping,pg_largeobject,pg_event_trigger,pg_subscription}'::regclass[])
             AND coalesce((pg_identify_object(s.classid, s.objid, 0)).schema, '') !~ '^pg_temp' LIMIT 1)
-        FROM pg_authid r WHERE r.oid >= 16384), NULL))); -- array_nulls may be off when it is read
+        FROM pg_authid r WHERE r.oid >= 16384), NULL); -- array_nulls may be off when it is read
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.note_owners() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.change_state(jsonb_build_object('owned', mtm.owned_samples()));
 END $$;
 
 -- What REASSIGN OWNED has done in this transaction since mtm.note_owners.
@@ -115,11 +120,68 @@ CREATE OR REPLACE FUNCTION mtm.visible_writers() RETURNS SETOF text LANGUAGE sql
         WHERE (x::text::int8 - first) & 4294967295 < next - first) w (x, part) GROUP BY part
 $$;
 
--- Notes the facts, for mtm.tell_roles. One further row has mtm.global_writes.
+-- To copy the facts takes time in proportion to the number of roles, and most statements that may change them do not. So the gateway only opens a
+-- cursor, whose snapshot keeps them. Each fetch copies them, unless that is done: a rollback to a savepoint may undo a copy.
+-- The statement's own code can fetch too, and gets nothing. It can close the cursor, but cannot open one with the same query.
+CREATE OR REPLACE FUNCTION mtm.roles_query() RETURNS text LANGUAGE sql IMMUTABLE
+RETURN 'SELECT mtm.copy_roles(mtm.roles_now()) FROM (SELECT pg_catalog.generate_series(1, 2000000000)) fetches';
+
+CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS jsonb LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT jsonb_build_object('facts', (SELECT jsonb_agg(fact) FROM mtm.replicated_globals()), 'writers', ARRAY(SELECT mtm.visible_writers()),
+        'owned', mtm.owned_samples())
+$$;
+
+CREATE OR REPLACE FUNCTION mtm.roles_copied() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM mtm.noted_roles WHERE xid = pg_current_xact_id() AND kind <> 'writes');
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.copy_roles(roles jsonb) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF (mtm.state()).roles_noted IS NOT TRUE OR mtm.roles_copied() THEN
+        RETURN;
+    END IF;
+    PERFORM mtm.mark('enter');
+    PERFORM mtm.mark(words) FROM jsonb_array_elements_text(roles -> 'writers') words;
+    INSERT INTO mtm.noted_roles (xid, kind, a, item, name, value)
+        SELECT pg_current_xact_id(), fact ->> 'kind', (fact ->> 'roleid')::oid, fact ->> 'key', fact ->> 'role', fact::text FROM jsonb_array_elements(roles -> 'facts') fact;
+    PERFORM mtm.change_state(jsonb_build_object('owned', roles -> 'owned')) WHERE (mtm.state()).owned IS NULL;
+    PERFORM mtm.mark('leave');
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.close_roles() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    roles refcursor := '_mtm_roles';
+BEGIN
+    IF EXISTS (SELECT FROM pg_cursor() WHERE name = roles::text) THEN
+        CLOSE roles;
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION mtm.fetch_roles() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    roles refcursor := '_mtm_roles';
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_cursor() WHERE name = roles::text AND statement = mtm.roles_query()) THEN
+        RAISE EXCEPTION 'a statement that changes roles cannot close mtm''s cursor %', roles USING ERRCODE = 'feature_not_supported',
+            HINT = 'Close your cursors by name.';
+    END IF;
+    MOVE roles;
+END $$;
+
+-- Begins a comparison. Its first row has mtm.global_writes, and the same for the owners of objects.
+CREATE OR REPLACE FUNCTION mtm.watch_roles() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM mtm.mark('enter roles'), mtm.change_state('{"roles_noted": true, "owned": null}');
+    INSERT INTO mtm.noted_roles (xid, kind, item, value) VALUES (pg_current_xact_id(), 'writes', mtm.rows_written('pg_shdepend'), mtm.global_writes());
+    PERFORM mtm.mark('leave');
+END $$;
+
+-- Notes the facts, for mtm.tell_roles.
 CREATE OR REPLACE FUNCTION mtm.note_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    words text;
+    roles refcursor := '_mtm_roles';
 BEGIN
     IF current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
         RETURN;
@@ -127,14 +189,8 @@ BEGIN
         PERFORM mtm.tell_roles(false);
         RETURN;
     END IF;
-    PERFORM mtm.mark('enter roles');
-    FOR words IN SELECT mtm.visible_writers() LOOP
-        PERFORM mtm.mark(words);
-    END LOOP;
-    INSERT INTO mtm.noted_roles (xid, kind, a, item, name, value)
-        SELECT pg_current_xact_id(), fact ->> 'kind', (fact ->> 'roleid')::oid, key, fact ->> 'role', fact::text FROM mtm.replicated_globals()
-        UNION ALL SELECT pg_current_xact_id(), 'writes', NULL, NULL, NULL, mtm.global_writes()::text;
-    PERFORM mtm.note_owners(), mtm.mark('leave');
+    PERFORM mtm.close_roles(), mtm.watch_roles();
+    OPEN roles NO SCROLL FOR EXECUTE mtm.roles_query();
 END $$;
 
 -- Has the other nodes run a statement as a superuser. here: an ALTER DATABASE means the one in which they run it, whatever its name is there.
@@ -200,6 +256,14 @@ BEGIN
     IF (mtm.state()).roles_noted IS NOT TRUE THEN
         RETURN told;
     END IF;
+    IF mtm.roles_copied() THEN
+        NULL;
+    ELSIF NOT EXISTS (SELECT FROM mtm.noted_roles WHERE (xid, kind, item) = (pg_current_xact_id(), 'writes', mtm.rows_written('pg_shdepend')::text)
+        AND value::jsonb = mtm.global_writes()) THEN
+        PERFORM mtm.fetch_roles();
+    ELSIF NOT done THEN -- nothing has changed yet, and the DDL that follows may remove what the facts name
+        PERFORM mtm.copy_roles(mtm.roles_now());
+    END IF;
     reassigned := mtm.has_reassigned();
     SELECT coalesce(array_agg(c.key) FILTER (WHERE c.value = noted.value::jsonb -> c.key), '{}'), reassigned OR bool_and(c.value = noted.value::jsonb -> c.key) IS NOT TRUE
     INTO quiet, written FROM (SELECT value FROM mtm.noted_roles WHERE (xid, kind) = (pg_current_xact_id(), 'writes') OFFSET 0) noted, jsonb_each(mtm.global_writes()) c;
@@ -228,8 +292,11 @@ BEGIN
     END LOOP;
     DELETE FROM mtm.noted_roles WHERE xid = pg_current_xact_id();
     PERFORM mtm.mark('leave');
-    IF NOT done THEN
-        PERFORM mtm.note_roles();
+    IF done THEN
+        PERFORM mtm.close_roles();
+    ELSE
+        PERFORM mtm.watch_roles();
+        PERFORM mtm.copy_roles(mtm.roles_now());
     END IF;
     IF told = 'permanent' THEN
         PERFORM mtm.check_shared_text(), mtm.must_send();

@@ -248,6 +248,27 @@ func (c *Code) readWrite(w words, i int) {
 	if c.Written = append(c.Written, c.codeName(w, i)); !inserts {
 		c.Changed = append(c.Changed, c.Written[len(c.Written)-1])
 	}
+	if !inserts && c.Written[len(c.Written)-1] == AnyName && c.mayAssignSetting(w.upToSemicolon(i+1)) {
+		c.Written = append(c.Written, "pg_settings")
+	}
+}
+
+// settingsColumns are the columns of pg_settings.
+var settingsColumns = strings.Fields("name setting unit category short_desc extra_desc context vartype source min_val max_val enumvals boot_val reset_val " +
+	"sourcefile sourceline pending_restart")
+
+// mayAssignSetting reports whether the rest of an UPDATE may be valid for pg_settings. It is not if its first column is one that the view lacks,
+// whatever computed text follows.
+func (c *Code) mayAssignSetting(w words) bool {
+	for i := range w.Tokens {
+		if w.At(i) == t.Token_SET && w.isName(i+1) {
+			column := c.codeName(w, i+1)
+			return column == AnyName || slices.Contains(settingsColumns, column)
+		} else if w.At(i) == t.Token_SET {
+			break
+		}
+	}
+	return true
 }
 
 // hasSet reports whether SET follows token i as closely as it follows the table of an UPDATE.

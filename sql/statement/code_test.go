@@ -2,6 +2,7 @@ package statement
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -181,6 +182,23 @@ func TestHowCodeLocksTables(t *testing.T) {
 		"begin lock := 1; raise notice 'lock a nowait'; lock; end": LocksWaiting,
 	} {
 		require.Equal(t, want, ReadCode(source).Commands&(LocksNoWait|LocksWaiting), source)
+	}
+}
+
+func TestWhichComputedUpdateMayChangeASetting(t *testing.T) {
+	for source, want := range map[string]bool{
+		"EXECUTE format('UPDATE %I SET n = n + 1 WHERE setting = 1', t)":             false,
+		"EXECUTE format('UPDATE %I SET n = length(setting)', t)":                     false,
+		"EXECUTE format('INSERT INTO %I (setting) VALUES (1)', t)":                   false,
+		"EXECUTE 'UPDATE ' || t || ' SET ' || assignments":                           true,
+		"EXECUTE format('UPDATE %I SET set%s = 1', t, rest)":                         true,
+		"EXECUTE format('UPDATE %I SET setting = 1', t)":                             true,
+		"EXECUTE format('UPDATE %I SET (name, setting) = (1, 2)', t)":                true,
+		"EXECUTE format('UPDATE %I SET name = (SELECT 1 WHERE true), %I = 1', t, c)": true,
+		"EXECUTE 'UPDATE ' || t || ' SET name = 1' || more":                          true,
+	} {
+		code := ReadCode(source)
+		require.Equal(t, want, slices.Contains(code.Written, "pg_settings") || code.Effects&Obscure != 0, source)
 	}
 }
 

@@ -49,6 +49,7 @@ const (
 	SetsPath                           // it may change search_path or the role, if only for the transaction
 	LocksNoWait                        // LOCK TABLE … NOWAIT, in a mode of TableLocks
 	LocksWaiting                       // the same without NOWAIT
+	ReadsComputed                      // it may read a relation whose name it computes
 )
 
 // AnyName in a Code stands for a name that is computed at run time. No name or operator is spelled so.

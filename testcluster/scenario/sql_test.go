@@ -94,6 +94,8 @@ func TestOneBusyCluster(t *testing.T) {
 		{"the end of numbers, told in another encoding", blockEndInLatin1},
 		{"local tables", localTables},
 		{"roles that DO makes and changes", rolesInDo},
+		{"roles are copied on demand", rolesAreCopiedOnDemand},
+		{"computed names reach views", computedNamesReachViews},
 		{"roles that functions make and change", rolesInFunctions},
 		{"roles that a comparison would miss", rolesOutOfSight},
 		{"a dropped role owns nothing", droppedRoleOwnsNothing},

@@ -172,10 +172,12 @@ var (
 	namedValue = Node{Kind: Call, OID: 6}
 )
 
+// settingsView stands for pg_settings. The lexer says whether a computed name may mean it.
+const settingsView = 4
+
 // Given returns the pseudo-objects by which the gateway predicts side effects that no function body shows: nextval() on a known sequence,
 // access to a foreign server, a stored locking clause, and an update of pg_settings, which may change any setting.
 func Given() map[uint32]*Object {
-	const settingsView = 4
 	return map[uint32]*Object{
 		NamedDraw.OID:     {Code: &statement.Code{Effects: statement.Draws}, Refused: true},
 		namedValue.OID:    {Code: &statement.Code{}, Refused: true},

@@ -13,7 +13,7 @@ type Reach struct {
 	// Settings names the settings that using the function or relation is known to change for the session, and that an aborted commit must restore.
 	Settings []string
 	// Relations has the OIDs of the tables and views that using one function or relation may access in turn, by kind of access, such as read or
-	// write. The lists are incomplete if some code on the way computes relation names (statement.Unlisted) or cannot be analyzed (statement.Obscure).
+	// write. The lists are incomplete if some code on the way computes relation names (statement.ReadsComputed) or cannot be analyzed (statement.Obscure).
 	Relations map[Kind][]uint32
 	// Sequences has the OIDs of the sequences from which the code may take values.
 	Sequences []uint32
@@ -197,12 +197,14 @@ func (w *walker) follow(n Node, by way) {
 // without edges in the dependency graph has no triggers, view query or other code, and is skipped.
 func (w *walker) anyRelation(kind Kind) {
 	w.found.DrawsAny = w.found.DrawsAny || kind == Fill
-	if w.found.Commands |= statement.Unlisted; kind == Scan || kind == Query {
+	if w.found.Commands |= statement.ReadsComputed; kind == Scan || kind == Query {
 		return
+	} else if kind != Use {
+		w.found.Commands |= statement.Unlisted
 	}
 	for _, part := range w.links.parts {
 		for n := range part {
-			if n.OID != 0 && (n.Kind == Use || n.Kind == Type && kind == Use || n.Kind == Write && kind != Use) {
+			if n.OID != 0 && n.OID != settingsView && (n.Kind == Use || n.Kind == Type && kind == Use || n.Kind == Write && kind != Use) {
 				w.visit(n, fired)
 			}
 		}

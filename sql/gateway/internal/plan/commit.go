@@ -186,7 +186,7 @@ var (
 	// fireAgain runs triggers that are still pending after SET CONSTRAINTS ALL IMMEDIATE, because a trigger deferred them again. At COMMIT, their
 	// writes would be too late to replicate. The call gives even a reading transaction an ID, so it is skipped unless a deferrable user trigger may
 	// have fired.
-	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE CASE WHEN `+Listed+` THEN false ELSE EXISTS (SELECT FROM `+ownLocks+
+	fireAgain = Declare("fire_again", Qualify(`SELECT mtm.fire_deferred() WHERE CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR `+Listed+` THEN false ELSE EXISTS (SELECT FROM `+ownLocks+
 		` AND l.mode = 'RowExclusiveLock' AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgdeferrable AND NOT t.tgisinternal OFFSET 0)) END`))
 
 	// doubt checks whether the transaction ran code that makes PREPARE TRANSACTION fail, so that it must commit unprepared. $3 lists the tables with

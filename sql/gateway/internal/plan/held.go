@@ -14,17 +14,23 @@ import (
 // before the decision (deferred triggers, the queries of cursors WITH HOLD, a round trip to each foreign server), or is a note.Hazard.
 
 const patientSQL = `SELECT pg_catalog.count(pg_catalog.set_config(name, CASE WHEN name = 'synchronous_commit' THEN 'local' ELSE '0' END, true)) ` +
-	`FROM pg_catalog.pg_settings WHERE (name = ANY ('{statement_timeout,lock_timeout,idle_in_transaction_session_timeout,transaction_timeout}'::pg_catalog.text[]) ` +
-	`AND setting <> '0' OR name = 'synchronous_commit' AND setting = 'off')`
+	`FROM pg_catalog.unnest('{statement_timeout,lock_timeout,idle_in_transaction_session_timeout,transaction_timeout,synchronous_commit}'::pg_catalog.text[]) name ` +
+	`WHERE CASE WHEN name = 'synchronous_commit' THEN pg_catalog.current_setting(name) = 'off' ELSE pg_catalog.current_setting(name, true) <> '0' END`
+
+const isSerializable = `pg_catalog.current_setting('transaction_isolation') = 'serializable'`
+
+// BeforeHolding runs the deferred triggers, and turns the timeouts off unless there are cursors WITH HOLD. Its result is for ReadSurvey.
+func (s *State) BeforeHolding() []Step {
+	if r := s.Reach(); r.Listed {
+		return append(r.runDeferred(), survey)
+	}
+	return []Step{Immediate, FireDeferred, survey}
+}
 
 // The statements that ready a transaction to be held open.
 var (
-	// BeforeHolding runs the deferred triggers, and turns the timeouts off unless there are cursors WITH HOLD. Its result is for ReadSurvey.
-	BeforeHolding = []Step{
-		Immediate, Declare("fire_deferred", "SELECT mtm.fire_deferred()"), Declare("patient", Qualify(patientSQL+" AND NOT "+holdsCursor)),
-		Declare("survey", Qualify(`SELECT pg_catalog.concat(CASE WHEN `+holdsCursor+` THEN 'cursors ' END, `+
-			`CASE WHEN pg_catalog.current_setting('transaction_read_only') = 'off' THEN 'writable ' END)`)),
-	}
+	survey = Declare("survey", Qualify(`SELECT pg_catalog.concat(CASE WHEN `+isSerializable+` THEN 'serializable ' WHEN `+holdsCursor+` THEN 'cursors ' `+
+		`WHEN (`+patientSQL+`) IS NULL THEN '' END, CASE WHEN pg_catalog.current_setting('transaction_read_only') = 'off' THEN 'writable ' END)`))
 	// PingForeign fails if a foreign server that the transaction has read from is gone.
 	PingForeign = Declare("ping_foreign", "SELECT mtm.ping_foreign_servers()")
 
@@ -54,12 +60,14 @@ const hookCursor = "_mtm_hook"
 type Survey struct {
 	Cursors  bool // the transaction has declared a cursor WITH HOLD
 	Writable bool
+	// Serializable is true if the transaction cannot be held open, because PostgreSQL might refuse its COMMIT.
+	Serializable bool
 }
 
 // ReadSurvey reads the result of BeforeHolding.
 func ReadSurvey(answer string) Survey {
 	words := strings.Fields(answer)
-	return Survey{Cursors: slices.Contains(words, "cursors"), Writable: slices.Contains(words, "writable")}
+	return Survey{Cursors: slices.Contains(words, "cursors"), Writable: slices.Contains(words, "writable"), Serializable: slices.Contains(words, "serializable")}
 }
 
 // EntersHook records that the rest of the commit runs in a hook, which has a search_path of its own.
@@ -92,17 +100,21 @@ func when(condition string, hazard note.Hazard) string {
 	return "WHEN " + condition + " THEN '" + string(hazard) + "' "
 }
 
+// padding is mtm.OpenPad blanks. To repeat a kilobyte is much faster than to repeat a character.
+var padding = "pg_catalog.repeat(pg_catalog.repeat(' ', 1024), " + strconv.Itoa(mtm.OpenPad>>10) + ")"
+
 // holdSQL emits the message that holds a transaction open. Both that and the result have the transaction's ID, a blank and its hazard.
 func holdSQL(hazards string) string {
-	return Qualify(`SELECT held, pg_catalog.pg_logical_emit_message(true, '` + mtm.OpenPrefix + `', pg_catalog.rpad(` +
-		`$token::pg_catalog.text || ' ' || $1::pg_catalog.text || ' ' || held, ` + strconv.Itoa(mtm.OpenPad) + `)) ` +
+	return Qualify(`SELECT held, pg_catalog.pg_logical_emit_message(true, '` + mtm.OpenPrefix + `', pg_catalog.concat(` +
+		`$token::pg_catalog.text, ' ', $1::pg_catalog.text, ' ', held, ` + padding + `)) ` +
 		`FROM (SELECT pg_catalog.concat(pg_catalog.pg_current_xact_id(), ' ', CASE ` + hazards + `END)) t (held)`)
 }
 
 var (
-	plainHazards = when(lateCursor, note.Cursor) + when(fullQueue, note.FullQueue)
-	hold         = Declare("hold", holdSQL(plainHazards))
-	holdChecked  = Declare("hold_checked", holdSQL(when(foreignWrite, note.ForeignWrite)+when(temporaryKey, note.OnCommit)+plainHazards)).Flagged(Pinned)
+	plainHazards   = when(lateCursor, note.Cursor) + when(fullQueue, note.FullQueue)
+	allowStreaming = Declare("allow_streaming", "SELECT mtm.allow_streaming()")
+	hold           = Declare("hold", holdSQL(plainHazards))
+	holdChecked    = Declare("hold_checked", holdSQL(when(foreignWrite, note.ForeignWrite)+when(temporaryKey, note.OnCommit)+plainHazards)).Flagged(Pinned)
 )
 
 // Hold returns the steps that replace PREPARE TRANSACTION where PostgreSQL would refuse it. They emit a logical message that has the still open
@@ -118,7 +130,7 @@ func (s *State) Hold(gid mtm.GID, cursors bool) []Step {
 		truncates, empties := b.uses&graph.Truncates != 0, s.uses&graph.EmptiesAtCommit != 0
 		step = holdChecked.With(append(params, strconv.FormatBool(truncates), strconv.FormatBool(empties), strconv.FormatBool(b.may(graph.Truncates)))...)
 	}
-	return []Step{Once("SELECT mtm.allow_streaming()"), step, Seal}
+	return []Step{allowStreaming, step, Seal}
 }
 
 // ReadHeld reads the result of Hold. xid is 0 if it has none.

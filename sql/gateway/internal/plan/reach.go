@@ -80,7 +80,7 @@ func (s *State) noteReach(st Statement, facts graph.Facts) {
 		r.defines, s.temporary.stale = true, true
 		return
 	case st.Kind != statement.Read && st.Kind != statement.Write && st.Kind != statement.CopyFrom, r.defines, st.Locks != nil,
-		unlisted(facts), st.Timing == statement.Prepared && s.hidesPrepared:
+		unknown(facts), st.Timing == statement.Prepared && s.hidesPrepared:
 		r.unlisted, s.temporary.stale = true, true
 	}
 	r.queries, r.fills = true, r.fills || len(st.Body.Written) > 0
@@ -106,13 +106,16 @@ func (s *State) Readies(st Statement) { s.noteReach(st, s.Facts(st.Statement)) }
 
 // unlisted reports whether a commit must read pg_locks to learn which relations SQL with the given side effects has used. That is so if their names
 // are computed, or the statistics counters do not show the use, as with LOCK TABLE or a new temporary table.
-func unlisted(facts graph.Facts) bool {
+func unlisted(facts graph.Facts) bool { return unknown(facts) || facts.Runs(statement.ReadsComputed) }
+
+// unknown is unlisted, unless the code only reads relations by computed names. The graph then still shows what it may write or draw.
+func unknown(facts graph.Facts) bool {
 	return facts.Runs(statement.Unlisted) || facts.May(statement.MakesTemporary|statement.LocksTable)
 }
 
 // MayLockUnnamed reports whether the block's functions and triggers may have locked tables that no statement names.
 func (b *Block) MayLockUnnamed() bool {
-	return unlisted(graph.Facts{Direct: b.Effects, Fired: b.fired, Commands: b.Commands})
+	return unknown(graph.Facts{Direct: b.Effects, Fired: b.fired, Commands: b.Commands})
 }
 
 // MayChange returns the tables in which st may update or delete rows, and that have the property trait, such as a virtual generated column. If listed
@@ -193,11 +196,12 @@ type Reach struct {
 	// relations that affects, so the commit's check for written tables must read pg_locks.
 	Defines bool
 
-	ran    ran
-	schema uint32
-	parts  []part
-	onPath bool // the session's search_path has had the same schemas for all statements
-	latest *catalog.Index
+	ran     ran
+	schema  uint32
+	parts   []part
+	noDraws bool // it reaches no sequence, which may be known although Listed is false
+	onPath  bool // the session's search_path has had the same schemas for all statements
+	latest  *catalog.Index
 }
 
 // part is what one name of the transaction's code reaches.
@@ -223,7 +227,7 @@ func (s *State) Reach() *Reach {
 	b.ran.addSnapshot(s.Node.Catalog)
 	b.ran.unlisted = b.ran.unlisted || !b.ran.defines && (b.DDL || !b.ran.queries)
 	found := s.reachOf(b.ran)
-	if found.Facts = found.And(graph.Facts{Direct: b.Effects, Fired: b.fired}); !found.Listed && !b.ran.unlisted {
+	if found.Facts = found.And(graph.Facts{Direct: b.Effects, Fired: b.fired}); !found.Listed && !found.noDraws && !b.ran.unlisted {
 		b.ran.unlisted, s.temporary.stale = true, true
 	}
 	found.onPath = !s.Overtaken() && found.keepsPath() // DDL may have changed what is on the path
@@ -257,6 +261,7 @@ func (s *State) reachOf(r ran) *Reach {
 			found.note(index.Reach(graph.Node{Kind: graph.Type, OID: oid}), false, anyUse)
 		}
 	}
+	found.noDraws = !s.temporary.stale && !unknown(found.Facts) && !found.mayDraw()
 	if found.Listed = !unlisted(found.Facts); !found.Listed {
 		found.parts = nil
 	}

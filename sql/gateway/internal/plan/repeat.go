@@ -75,7 +75,7 @@ type draws struct {
 func (s *State) drawsOf(facts graph.Facts, plans []Plan) draws {
 	known := s.Node.Catalog
 	// The cached catalog lacks the session's temporary objects, and what the transaction has defined.
-	d := draws{listed: len(plans) > 0 && !facts.Runs(statement.Unlisted) && !s.Temporary && !s.Block.Defines()}
+	d := draws{listed: len(plans) > 0 && !facts.Runs(statement.Unlisted|statement.ReadsComputed) && !s.Temporary && !s.Block.Defines()}
 	note := func(n graph.Node, how use) {
 		reached := known.Reach(n)
 		if d.values = append(d.values, reached.Values...); how != updates {

@@ -84,5 +84,5 @@ func (s *State) NoteSequences(steps []Step) []Step {
 func (s *State) MayHaveDrawn() bool { return s.mayHaveDrawn(s.Reach()) }
 
 func (s *State) mayHaveDrawn(r *Reach) bool {
-	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || r.mayDraw() || !r.Listed && (r.ran.fills || r.All()&statement.Writes != 0)
+	return s.Block.Effects&statement.Draws != 0 || s.setsSequence() || r.mayDraw() || !r.Listed && !r.noDraws && (r.ran.fills || r.All()&statement.Writes != 0)
 }

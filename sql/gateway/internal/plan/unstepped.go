@@ -100,7 +100,7 @@ func (s *State) addDraws(found *Unstepped, code *statement.Code, writes bool) (u
 	if sets || facts.May(statement.Draws) {
 		found.Add(Unstepped{parts: named})
 	}
-	return facts.Runs(statement.Unlisted) && (writes || sets || facts.All()&(statement.Draws|statement.Writes) != 0)
+	return facts.Runs(statement.Unlisted|statement.ReadsComputed) && (writes || sets || facts.All()&(statement.Draws|statement.Writes) != 0)
 }
 
 // drawsShared reports whether st may draw a value that a transaction on another node gets too.

@@ -284,11 +284,13 @@ func (c *commit) inspect() {
 			c.abort(r.Outdated)
 		case c.Prelude != nil:
 			c.distribute(&distribution{})
-		case !st.Block.Temporary && !st.Temporary:
+		case st.Block.Temporary:
+			c.hold()
+		case !st.Temporary:
 			c.doubt()
 		default:
 			c.ask(func(value string) {
-				if value == "open" || value == "" && st.Block.Temporary {
+				if value == "open" {
 					c.hold()
 				} else {
 					c.doubt()
@@ -301,32 +303,35 @@ func (c *commit) inspect() {
 // doubt prepares the transaction, unless a query shows that its functions or triggers may have done something that PostgreSQL cannot prepare, such as
 // NOTIFY. It then stays open while the other nodes prepare its changes, and ends with a plain COMMIT once the cluster has decided.
 func (c *commit) doubt() {
-	prepare := func() { c.distribute(&distribution{suspects: c.s.plan.Block.Suspects()}) }
 	step, asks := c.s.plan.Doubt(c.inspected.Events)
 	if !asks {
-		prepare()
+		c.prepare()
 		return
 	}
 	c.ask(func(value string) {
 		if c.s.plan.Holds(value) {
 			c.hold()
 		} else {
-			prepare()
+			c.prepare()
 		}
 	}, step)
 }
 
+func (c *commit) prepare() { c.distribute(&distribution{suspects: c.s.plan.Block.Suspects()}) }
+
 // hold does what could make the COMMIT of a held-open transaction fail, while the transaction can still be aborted.
 func (c *commit) hold() {
 	c.ask(func(value string) {
-		found := plan.ReadSurvey(value)
+		switch found := plan.ReadSurvey(value); {
+		case found.Serializable:
+			c.prepare()
 		// A procedure's hook runs with a superuser's rights, which must not reach a user's foreign server.
-		if c.s.calling == nil && c.s.plan.Block.MayUseForeign() {
+		case c.s.calling == nil && c.s.plan.Block.MayUseForeign():
 			c.ask(func(string) { c.holdCursors(found) }, plan.PingForeign)
-		} else {
+		default:
 			c.holdCursors(found)
 		}
-	}, plan.BeforeHolding...)
+	}, c.s.plan.BeforeHolding()...)
 }
 
 func (c *commit) holdCursors(found plan.Survey) {
