@@ -135,7 +135,8 @@ BEGIN
                 SELECT xmin FROM pg_proc WHERE d.classid = 'pg_proc'::regclass AND oid = d.objid
                 UNION ALL SELECT xmin FROM pg_class WHERE d.classid = 'pg_class'::regclass AND oid = d.objid
                 UNION ALL SELECT xmin FROM pg_attribute WHERE d.classid = 'pg_class'::regclass AND attrelid = d.objid) x
-            WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'mtm'::regnamespace) w (classid, objid, wrote),
+            WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'mtm'::regnamespace
+                AND (d.classid = 'pg_class'::regclass OR (SELECT mtm.rows_written('pg_proc') > 0))) w (classid, objid, wrote),
             pg_identify_object(w.classid, w.objid, 0) o
         WHERE age(w.wrote) <= 0 AND mtm.is_own(w.wrote)
             AND (w.classid = 'pg_namespace'::regclass OR mtm.object_key(o.type, o.identity) = ANY (mtm.own_objects()))
