@@ -358,6 +358,9 @@ func (c *Code) readBulk(w words) {
 	} else {
 		c.Commands |= Unlisted
 	}
+	if w.Is(0, t.Token_REFRESH, t.Token_MATERIALIZED, t.Token_VIEW, t.Token_CONCURRENTLY) { // it uses temporary tables
+		c.Effects |= Unpreparable
+	}
 	for i := 1; i < len(w.Tokens) && !w.Among(i, t.Token_FROM, '('); i++ {
 		if w.At(i) == t.Token_CASCADE {
 			c.Written = append(c.Written, AnyName)

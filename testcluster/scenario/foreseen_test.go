@@ -62,3 +62,25 @@ func computedNamesReachViews(t *testing.T, c *testcluster.Cluster) {
 	}
 	execAll(t, db, "DROP SCHEMA computed CASCADE")
 }
+
+// concurrentRefreshCommits: REFRESH … CONCURRENTLY uses temporary tables, and commits at its first attempt in a session that has used none.
+func concurrentRefreshCommits(t *testing.T, c *testcluster.Cluster) {
+	const refresh = "REFRESH MATERIALIZED VIEW CONCURRENTLY refreshed.v"
+	execAll(t, c.Node(1).Connect(), "CREATE ROLE refresher", "CREATE SCHEMA refreshed AUTHORIZATION refresher", "SET ROLE refresher",
+		"CREATE TABLE refreshed.t AS SELECT 0 AS n", "CREATE MATERIALIZED VIEW refreshed.v AS SELECT n, random() FROM refreshed.t", "CREATE UNIQUE INDEX ON refreshed.v (n)",
+		"CREATE FUNCTION refreshed.f() RETURNS void LANGUAGE plpgsql AS 'BEGIN "+refresh+"; END'")
+	for i, way := range [][]string{{refresh}, {"BEGIN", refresh, "COMMIT"}, {"BEGIN", "SELECT refreshed.f()", "COMMIT"}, {"DO 'BEGIN " + refresh + "; END'"}} {
+		db := c.Node(1).Connect()
+		execAll(t, db, "SET ROLE refresher", "UPDATE refreshed.t SET n = n + 1")
+		for _, sql := range way {
+			_, err := db.PgConn().ExecParams(t.Context(), sql, nil, nil, nil, nil).Close()
+			require.NoError(t, err, way)
+		}
+		const rows = "SELECT string_agg(v::text, ' ') FROM refreshed.v"
+		require.Equal(t, i+1, one[int](t, db, "SELECT sum(n) FROM refreshed.v"), way)
+		for _, n := range c.Nodes() {
+			require.Equal(t, one[string](t, db, rows), one[string](t, n.Connect(), rows), "%v, node %d", way, n.ID)
+		}
+	}
+	execAll(t, c.Node(1).Connect(), "DROP SCHEMA refreshed CASCADE", "DROP ROLE refresher")
+}

@@ -96,6 +96,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"roles that DO makes and changes", rolesInDo},
 		{"roles are copied on demand", rolesAreCopiedOnDemand},
 		{"computed names reach views", computedNamesReachViews},
+		{"a concurrent refresh in each way", concurrentRefreshCommits},
 		{"roles that functions make and change", rolesInFunctions},
 		{"roles that a comparison would miss", rolesOutOfSight},
 		{"a dropped role owns nothing", droppedRoleOwnsNothing},
