@@ -45,6 +45,7 @@ var subjects = []subject{
 	{name: "roundtrips", measure: (*lab).roundTrips, ownClusters: true},
 	{name: "deployment", measure: (*lab).deployment, programs: sysbenchPrograms, ownClusters: true},
 	{name: "readers", measure: (*lab).readers, ownClusters: true},
+	{name: "features", measure: (*lab).features, ownClusters: true},
 	{name: "restore", measure: (*lab).restore, ownClusters: true},
 	{name: "installers", measure: (*lab).installers, programs: installersPrograms, ownClusters: true},
 	{name: "application", measure: (*lab).application, ownClusters: true},

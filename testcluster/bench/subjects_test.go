@@ -21,8 +21,8 @@ import (
 func TestSubjectsAreChosenInTheirOwnOrder(t *testing.T) {
 	for text, want := range map[string]string{
 		"bulk,sysbench,bulk": "sysbench bulk",
-		"required":           "shop scrub sysbench reads function queue ddl migration bulk roundtrips deployment readers restore installers application release tpcc one-node all-nodes far-nodes contend long databases rotation",
-		"growth,required":    "shop scrub sysbench reads function queue ddl migration bulk roundtrips deployment readers restore installers application release tpcc one-node all-nodes far-nodes contend long databases rotation growth",
+		"required":           "shop scrub sysbench reads function queue ddl migration bulk roundtrips deployment readers features restore installers application release tpcc one-node all-nodes far-nodes contend long databases rotation",
+		"growth,required":    "shop scrub sysbench reads function queue ddl migration bulk roundtrips deployment readers features restore installers application release tpcc one-node all-nodes far-nodes contend long databases rotation growth",
 	} {
 		chosen, err := chooseSubjects(text)
 		require.NoError(t, err)
@@ -154,7 +154,7 @@ func TestEverySubjectRuns(t *testing.T) {
 	require.NoError(t, err)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
 	goals := map[string]int{"shop": 4, "scrub": 1, "sysbench": 2, "reads": 2, "function": 1, "queue": 1, "ddl": 2, "migration": 1, "bulk": 9,
-		"deployment": 1, "restore": 1, "installers": 1, "application": 2, "readers": 2, "roundtrips": 2, "tpcb": 1, "cost": 2, "owner": 1, "release": 3, "databases": 1, "growth": 4,
+		"deployment": 1, "features": 3, "restore": 1, "installers": 1, "application": 2, "readers": 2, "roundtrips": 2, "tpcb": 1, "cost": 2, "owner": 1, "release": 3, "databases": 1, "growth": 4,
 		"tpcc": 3, "one-node": 5, "all-nodes": 2, "far-nodes": 2, "contend": 6, "long": 2, "rotation": 3}
 	require.ElementsMatch(t, subjectNames(), slices.Collect(maps.Keys(goals)))
 	lines := 0
