@@ -101,17 +101,31 @@ BEGIN
     RETURN true;
 END $$;
 
--- Whether the owner, which stands at last, still counts: until it has returned 1,024 values, or three quarters of the head.
+-- Whether the owner, which stands at last, has used less than three quarters of the head.
+CREATE OR REPLACE FUNCTION mtm.head_has_room(s mtm.sequences, last bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN (last::numeric - s.anchor) / s.user_increment < (mtm.fence_of(s) - s.anchor) / s.user_increment * 0.75;
+
+-- Whether it still counts: until it has returned 1,024 values.
 CREATE OR REPLACE FUNCTION mtm.is_young(s mtm.sequences, last bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN (last::numeric - s.anchor) / s.user_increment < least(1023, (mtm.fence_of(s) - s.anchor) / s.user_increment * 0.75);
+RETURN (last::numeric - s.anchor) / s.user_increment < 1023 AND mtm.head_has_room(s, last);
 
 -- For mtm.drawn_among, of a sequence that counts by the user's increment: whether the commit has only to tell its position.
+-- To end a head reads pg_locks, and fails beside a long transaction. If every commit tried, a busy server's would all become that long. So while
+-- there is room, only the one tries that has drawn every 64th value.
 CREATE OR REPLACE FUNCTION mtm.may_count(seq oid, standing text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
+    reads CONSTANT bigint := pg_stat_get_xact_blocks_fetched(seq);
+    last CONSTANT bigint := pg_sequence_last_value(seq); -- as an argument, the call would keep the functions below from being inlined
     s mtm.sequences;
 BEGIN
     SELECT * INTO s FROM mtm.sequences WHERE seqid = seq;
-    RETURN CASE WHEN s.stepped THEN mtm.owns_head(s) AND mtm.is_young(s, pg_sequence_last_value(seq)) ELSE s.mode = 'dense' AND standing = 'leader' END;
+    IF s.stepped IS NOT TRUE THEN
+        RETURN s.mode = 'dense' AND standing = 'leader';
+    ELSIF mtm.owns_head(s) AND mtm.is_young(s, last) THEN
+        RETURN true;
+    END IF;
+    RETURN mtm.owns_head(s) AND mtm.head_has_room(s, last)
+        AND ((currval(seq)::numeric - s.anchor) / s.user_increment + 1) % 64 >= greatest(reads * (pg_sequence_parameters(seq)).cache_size, 1);
 END $$;
 
 -- The heads among these sequences that this node waits for or owns, for the daemon (package seqalloc). One that is being altered is waited for.

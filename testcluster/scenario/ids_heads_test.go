@@ -183,6 +183,25 @@ func headsEndWithoutErrors(t *testing.T, sessions []*pgx.Conn) {
 	}
 }
 
+// aHeldHeadSlowsFewCommits: while an open transaction keeps a head from ending, few of the other commits try, which reads pg_locks.
+func aHeldHeadSlowsFewCommits(t *testing.T, admin, holder *pgx.Conn) {
+	t.Helper()
+	const tries = "SELECT coalesce(pg_stat_get_function_calls('mtm.is_held_long'::regproc), 0)"
+	execAll(t, holder, seedsTable, fmt.Sprintf(manySeeds, 1000))
+	sendEach(t, holder, "BEGIN", newSeed)
+	execSQL(t, admin, "SET track_functions = pl")
+	before := one[int](t, admin, tries)
+	for want := range int64(30) {
+		require.Equal(t, []int64{1002 + want}, drawsInBlock(t, admin, 1))
+	}
+	require.Equal(t, before+1, one[int](t, admin, tries))
+
+	sendEach(t, holder, "COMMIT")
+	require.EqualValues(t, 1088, drawsInBlock(t, admin, 57)[56])
+	next := drawsInBlock(t, admin, 2)
+	require.EqualValues(t, 16, next[1]-next[0], "the head has ended")
+}
+
 // newIncrementSparesDrawnValues changes the increment while another node is ahead by values that it has rolled back.
 func newIncrementSparesDrawnValues(t *testing.T, sessions []*pgx.Conn) {
 	t.Helper()

@@ -79,6 +79,7 @@ func TestIDsAscend(t *testing.T) {
 	cyclesUseTheirRange(t, sessions)
 	headsFireNoEventTrigger(t, c.Node(1).Connect(), sessions)
 	headsEndWithoutErrors(t, sessions)
+	aHeldHeadSlowsFewCommits(t, c.Node(1).Connect(), sessions[0])
 	sequencesMoveByEffect(t, sessions)
 	smallSequence(t, sessions)
 	sharedDrawsAreTold(t, c, sessions)
