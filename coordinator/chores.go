@@ -6,8 +6,9 @@ import "mtm/internal/mtm"
 // sync would delay a commit's. So while one-trip commits keep arriving, chores wait until this node journals its vote on one, and one sync serves
 // both. The probe's write in PostgreSQL then runs while that commit waits for other nodes anyway.
 
-// choresWait is for how many milliseconds after a commit's journal sync chores wait to share the sync of the next commit.
-const choresWait = 200
+// choresWait is for how many milliseconds after a commit's journal sync chores wait to share the sync of the next commit. It is longer than the
+// usual pause of a client, and a small part of paceWindow.
+const choresWait = 1000
 
 // chores defers probes and Forget messages until they can share a commit's journal sync.
 type chores struct {
