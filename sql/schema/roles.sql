@@ -126,7 +126,8 @@ $$;
 CREATE OR REPLACE FUNCTION mtm.roles_query() RETURNS text LANGUAGE sql IMMUTABLE
 RETURN 'SELECT mtm.copy_roles(mtm.roles_now()) FROM (SELECT pg_catalog.generate_series(1, 2000000000)) fetches';
 
-CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS jsonb LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- A snapshot does not keep mtm.gateway, by which the statement could hide this database's facts from the copy.
+CREATE OR REPLACE FUNCTION mtm.roles_now() RETURNS jsonb LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET mtm.gateway = on AS $$
     SELECT jsonb_build_object('facts', (SELECT jsonb_agg(fact) FROM mtm.replicated_globals()), 'writers', ARRAY(SELECT mtm.visible_writers()),
         'owned', mtm.owned_samples())
 $$;
@@ -177,7 +178,7 @@ BEGIN
     PERFORM mtm.mark('leave');
 END $$;
 
--- Notes the facts, for mtm.tell_roles.
+-- Notes the facts, for mtm.tell_roles. A second call copies them, and leaves no cursor.
 CREATE OR REPLACE FUNCTION mtm.note_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -186,7 +187,7 @@ BEGIN
     IF current_setting('transaction_read_only') = 'on' OR NOT mtm.restore_gateway() THEN
         RETURN;
     ELSIF (mtm.state()).roles_noted THEN -- anybody may call this, also while they are noted
-        PERFORM mtm.tell_roles(false);
+        PERFORM mtm.tell_roles(false), mtm.close_roles();
         RETURN;
     END IF;
     PERFORM mtm.close_roles(), mtm.watch_roles();

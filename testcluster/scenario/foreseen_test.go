@@ -40,7 +40,19 @@ func rolesAreCopiedOnDemand(t *testing.T, c *testcluster.Cluster) {
 				"SELECT coalesce(string_agg(rolname, ' ' ORDER BY rolname), '') FROM pg_roles WHERE rolname ~ '^lazy_.$'"), "%s, node %d", step.code, n.ID)
 		}
 	}
+	execAll(t, db, "RESET SESSION AUTHORIZATION", "CREATE TABLE lazy.frozen (n int)",
+		"DO $$ DECLARE command text := 'COPY lazy.frozen FROM ''/dev/null'' (FREEZE)'; BEGIN TRUNCATE lazy.frozen; EXECUTE command; END $$")
 	execAll(t, c.Node(1).Connect(), "DROP SCHEMA lazy CASCADE", "DROP ROLE lazy_admin")
+}
+
+// aStatementHidesNoOldSetting: the copy of the old state is made late, but has the database's settings whatever the statement has set by then.
+func aStatementHidesNoOldSetting(t *testing.T, c *testcluster.Cluster) {
+	db := c.Node(1).Connect()
+	alter := "ALTER DATABASE " + one[string](t, db, "SELECT quote_ident(current_database())")
+	execAll(t, db, alter+" SET app.hidden = 1", "DO $$ BEGIN PERFORM set_config('mtm.gateway', 'off', true); "+alter+" RESET app.hidden; END $$")
+	for _, n := range c.Nodes() {
+		require.Zero(t, one[int](t, n.Connect(), "SELECT count(*) FROM pg_db_role_setting WHERE 'app.hidden=1' = ANY (setconfig)"), "node %d", n.ID)
+	}
 }
 
 // computedNamesReachViews: a function that only reads a relation by a computed name does what any view does, also a temporary one.

@@ -95,6 +95,7 @@ func TestOneBusyCluster(t *testing.T) {
 		{"local tables", localTables},
 		{"roles that DO makes and changes", rolesInDo},
 		{"roles are copied on demand", rolesAreCopiedOnDemand},
+		{"roles: a statement hides no old setting", aStatementHidesNoOldSetting},
 		{"computed names reach views", computedNamesReachViews},
 		{"a concurrent refresh in each way", concurrentRefreshCommits},
 		{"roles that functions make and change", rolesInFunctions},

@@ -21,7 +21,7 @@ const isSerializable = `pg_catalog.current_setting('transaction_isolation') = 's
 
 // BeforeHolding runs the deferred triggers, and turns the timeouts off unless there are cursors WITH HOLD. Its result is for ReadSurvey.
 func (s *State) BeforeHolding() []Step {
-	if r := s.Reach(); r.Listed {
+	if r := s.Reach(); r.Listed && s.Node.Catalog.Settled() && !s.Overtaken() {
 		return append(r.runDeferred(), survey)
 	}
 	return []Step{Immediate, FireDeferred, survey}

@@ -35,7 +35,7 @@ func (s *State) RowsOf(stmts ...Statement) Rows {
 		}
 		if st.Has(statement.Lasting) { // FETCH and MOVE run the query of an earlier statement
 			found.add(known.Index, &s.Block.ran.code)
-			r.Unlisted, r.Locks = r.Unlisted || s.Block.ran.unlisted, true
+			r.Unlisted, r.Locks = r.Unlisted || s.Block.ran.unlisted || unlisted(found.Facts), true
 		}
 		r.Unlisted = r.Unlisted || st.Statement != LargeCall.Statement && (st.Kind == statement.Unknown || unlisted(facts))
 		r.Inserts, r.Locks = r.Inserts || risk&graph.Inserts != 0, r.Locks || risk&graph.Locks != 0 || st.hasClause()

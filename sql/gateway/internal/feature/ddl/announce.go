@@ -83,6 +83,15 @@ func Begin(s *plan.State, text string, clauses ...string) plan.Step {
 	return message.With(text, strings.Join(append(clauses, sqltoken.RunsCode.String()), " "), strconv.Itoa(s.SetCount))
 }
 
+// watchRoles returns the steps that note the roles before a statement. They leave no cursor open if it may be COPY … FREEZE, which PostgreSQL would
+// then refuse.
+func watchRoles(p *plan.Plan) []plan.Step {
+	if strings.Contains(strings.ToLower(p.Source), "freeze") {
+		return []plan.Step{noteRoles, noteRoles}
+	}
+	return []plan.Step{noteRoles}
+}
+
 // noteScope records in s what a DDL statement changed: only temporary objects, nothing, or permanent objects. In the last case the transaction must
 // commit on all nodes.
 func noteScope(s *plan.State, scope string) {
@@ -112,7 +121,7 @@ func (Feature) Statement(p *plan.Plan) {
 	}
 	if p.Kind != statement.DDL {
 		if callsForRoles(p) {
-			p.Before, p.After = append(p.Before, hideStatements, noteRoles), append(p.After, tellRoles, keepGuard)
+			p.Before, p.After = append(append(p.Before, hideStatements), watchRoles(p)...), append(p.After, tellRoles, keepGuard)
 		}
 		return
 	}
@@ -126,7 +135,7 @@ func (Feature) Statement(p *plan.Plan) {
 	}
 	switch {
 	case p.Has(statement.Roles), secret == uncut:
-		p.Before, p.After = append(p.Before, noteRoles), append(p.After, tellRoles)
+		p.Before, p.After = append(p.Before, watchRoles(p)...), append(p.After, tellRoles)
 	case secret == ofMapping:
 		leaveToTrigger(p, announcement(p, text))
 	case !setsGuard:
