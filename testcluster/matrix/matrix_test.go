@@ -1,7 +1,9 @@
 package matrix
 
 import (
+	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -62,10 +64,30 @@ func TestEveryStatementWithANodeAway(t *testing.T) {
 		}
 		s.checkAll(t, cells)
 		away.StartMtmd()
-		away.WaitStatus("online")
+		awaitCatchingUp(t, away)
 		there.gateway = away.Connect()
 		require.Equal(t, s.nodes[1].state(t), there.state(t))
 	})
+}
+
+// awaitCatchingUp waits until n is online. The usual limit applies to each step by which its lag shrinks, because the time for all depends on
+// the machine's load.
+func awaitCatchingUp(t *testing.T, n *testcluster.Node) {
+	t.Helper()
+	least := uint64(math.MaxUint64)
+	for online := false; !online; {
+		n.WaitFor("progress in catching up", func(st testcluster.Status) bool {
+			var lag struct {
+				Bytes uint64 `json:"bytes_behind"`
+			}
+			require.NoError(t, json.Unmarshal(st.Raw, &lag))
+			if online = st.Status == "online"; lag.Bytes == 0 || lag.Bytes >= least {
+				return online
+			}
+			least = lag.Bytes
+			return true
+		})
+	}
 }
 
 // inClusters shares out the cells among clusters of that many nodes.

@@ -50,8 +50,9 @@ func plannerSettingsTravel(t *testing.T, c *testcluster.Cluster) {
 			ASSERT current_setting('plan_cache_mode') = 'force_custom_plan' AND current_setting('enable_nestloop') = 'off'; RETURN n; END $$`,
 		"CREATE INDEX ON planned (as_set(n))", "DO 'BEGIN CREATE INDEX ON planned (as_set(n)); END'", "CREATE INDEX CONCURRENTLY ON planned (as_set(n))")
 	requireOnAll(t, c, "3", "SELECT count(*)::text FROM pg_index WHERE indrelid = 'planned'::regclass AND indisvalid")
+	// pgaudit's settings are each node's own.
 	require.Empty(t, one[[]string](t, db, `SELECT ARRAY(SELECT s FROM pg_proc, unnest(proconfig) s
-		WHERE oid = 'mtm.announce'::regproc AND s !~ '^search_path' AND NOT mtm.planner_settings() ? split_part(s, '=', 1))`))
+		WHERE oid = 'mtm.announce'::regproc AND s !~ '^(search_path|pgaudit[.])' AND NOT mtm.planner_settings() ? split_part(s, '=', 1))`))
 	execSQL(t, db, "DROP TABLE planned; DROP FUNCTION as_set")
 }
 
