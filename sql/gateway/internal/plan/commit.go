@@ -102,6 +102,8 @@ func (b *Block) Mode(w Wrote) Mode {
 	return Everywhere
 }
 
+const isSerializable = "pg_catalog.current_setting('transaction_isolation') = 'serializable'"
+
 const holdsCursor = "EXISTS (SELECT FROM " + catalog.NewHeldCursors + ")"
 
 // mayHaveWritten is the SQL condition that the open transaction has written or locked rows, or may yet do so during its COMMIT.
@@ -143,7 +145,7 @@ func (r *Reach) written() []string {
 func EmitSQL(n int, first ...string) string {
 	return "SELECT " + strings.Join(append([]string{"pg_catalog.current_setting('transaction_isolation')"}, first...), ", ") +
 		Qualify(`, pg_catalog.pg_logical_emit_message(true, 'mtm', pg_catalog.concat('wait=', pg_catalog.current_setting('mtm.wait_peer_commits', true), `+
-			`CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN ' isolation=serializable' END, $`+strconv.Itoa(n)+`::pg_catalog.text))`)
+			`CASE WHEN `+isSerializable+` THEN ' isolation=serializable' END, $`+strconv.Itoa(n)+`::pg_catalog.text))`)
 }
 
 // The SQL statements that the gateway runs in a client's session in order to commit its transaction.
@@ -166,7 +168,7 @@ var (
 	// must stay open until the cluster has decided. If the gateway could predict the relations used, $2 says whether one is temporary. Otherwise the
 	// query searches pg_locks for a temporary or dropped relation, and for a trigger that notifies. A serializable transaction is left to fail at
 	// PREPARE, because PostgreSQL might refuse its COMMIT after the cluster has decided to commit it.
-	unpreparable = Declare("open", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'serializable' `+
+	unpreparable = Declare("open", Qualify(`SELECT CASE WHEN `+isSerializable+` THEN 'serializable' `+
 		`WHEN `+holdsCursor+` THEN 'open' WHEN `+Listed+` THEN CASE WHEN (SELECT $2::pg_catalog.bool) THEN 'open' ELSE '' END `+
 		`WHEN EXISTS (SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation WHERE l.pid = pg_catalog.pg_backend_pid() `+
 		`AND (l.locktype = 'relation' AND l.database <> 0 AND COALESCE(c.relpersistence, 't') = 't' OR l.locktype = 'object' AND l.objid = pg_catalog.pg_my_temp_schema())) `+
@@ -193,7 +195,7 @@ var (
 	// such triggers. The result is "t" if that is known ($2), or one of them was changed. It is "f" if only foreign key actions, which scan a table,
 	// could write them ($4), and none was scanned. Otherwise it lists the locked relations' OIDs, prefixed with u (read) or w (written), for a
 	// catalog lookup.
-	doubt = Declare("doubt", Qualify(`SELECT CASE WHEN pg_catalog.current_setting('transaction_isolation') = 'serializable' THEN 'f' `+
+	doubt = Declare("doubt", Qualify(`SELECT CASE WHEN `+isSerializable+` THEN 'f' `+
 		`WHEN (SELECT $2::pg_catalog.bool) OR EXISTS (SELECT FROM `+Among(3)+` WHERE `+Changed+`) THEN 't' `+
 		`WHEN `+Listed+` AND (SELECT $4::pg_catalog.bool) AND NOT EXISTS (SELECT FROM `+Among(3)+` WHERE `+Scanned+`) THEN 'f' `+
 		`ELSE (SELECT pg_catalog.string_agg(pg_catalog.concat(CASE WHEN l.mode = ANY ('{AccessShareLock,RowShareLock}'::pg_catalog.text[]) THEN 'u' ELSE 'w' END, `+

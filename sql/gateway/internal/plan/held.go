@@ -17,8 +17,6 @@ const patientSQL = `SELECT pg_catalog.count(pg_catalog.set_config(name, CASE WHE
 	`FROM pg_catalog.unnest('{statement_timeout,lock_timeout,idle_in_transaction_session_timeout,transaction_timeout,synchronous_commit}'::pg_catalog.text[]) name ` +
 	`WHERE CASE WHEN name = 'synchronous_commit' THEN pg_catalog.current_setting(name) = 'off' ELSE pg_catalog.current_setting(name, true) <> '0' END`
 
-const isSerializable = `pg_catalog.current_setting('transaction_isolation') = 'serializable'`
-
 // BeforeHolding runs the deferred triggers, and turns the timeouts off unless there are cursors WITH HOLD. Its result is for ReadSurvey.
 func (s *State) BeforeHolding() []Step {
 	if r := s.Reach(); r.Listed && s.Node.Catalog.Settled() && !s.Overtaken() {
